@@ -37,11 +37,13 @@ from orchestra.control.agents.feeds.image_tags import TagFeed
 from orchestra.control.agents.feeds.loads import LoadFeed
 from orchestra.control.agents.feeds.receipts import Receipts
 from orchestra.control.agents.feeds.resources import ResourceFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.lease_extension import LeaseExtension
 from orchestra.control.agents.health.leases import LeaseRenewer
 from orchestra.control.agents.health.long_leases import LongLeaseGrants
 from orchestra.control.agents.health.master_reachability import MasterReachability
+from orchestra.control.agents.health.site_health import SiteHealth
 from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.control.agents.inbox import Inbox, clamp_wait_seconds
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
@@ -59,11 +61,9 @@ from orchestra.control.controllers.framework.long_leases import LongLeases
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.framework.sites import Sites
-from orchestra.features.ingress.control.route_feed import RouteFeed
+from orchestra.control.controllers.network.port_reports import ReportHandler
+from orchestra.control.controllers.network.service_use import ServiceUse
 from orchestra.features.mesh.control.assigner import SiteAssigner
-from orchestra.features.mesh.control.site_health import SiteHealth
-from orchestra.features.published_ports.control.reports import ReportHandler
-from orchestra.features.scale_to_zero.service_use import ServiceUse
 from orchestra.features.vpn.control.feed import VpnFeed
 from orchestra.informers import Informers
 from orchestra.informers.storage_capacity import CapacityTracker

@@ -18,6 +18,7 @@ from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
 from orchestra.control.agents.feeds.loads import LoadFeed
 from orchestra.control.agents.feeds.receipts import Receipts
 from orchestra.control.agents.feeds.resources import ResourceFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.leases import LeaseRenewer
 from orchestra.control.agents.health.long_leases import LongLeaseGrants
@@ -25,11 +26,10 @@ from orchestra.control.agents.reports.events import record_events
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.network.port_reports import ReportHandler
+from orchestra.control.controllers.network.service_use import ServiceUse
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
-from orchestra.features.ingress.control.route_feed import RouteFeed
 from orchestra.features.mesh.control.assigner import SiteAssigner
-from orchestra.features.published_ports.control.reports import ReportHandler
-from orchestra.features.scale_to_zero.service_use import ServiceUse
 from orchestra.informers import BY_NODE, Informer
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import agent_v1_pb2 as agent

@@ -27,6 +27,7 @@ from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
 from orchestra.control.agents.feeds.loads import LoadFeed
 from orchestra.control.agents.feeds.receipts import KEEPS_PODS, Receipts
 from orchestra.control.agents.feeds.resources import ResourceFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
 from orchestra.control.agents.nodes.registration import (
@@ -50,7 +51,6 @@ from orchestra.control.agents.restore_detection import restore_updates
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.liveness import Liveness
-from orchestra.features.ingress.control.route_feed import RouteFeed
 from orchestra.features.mesh.control.assigner import SiteAssigner
 from orchestra.features.vpn.control.feed import VpnFeed
 from orchestra.informers import Informer, Informers

@@ -18,11 +18,11 @@ from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
+from orchestra.control.controllers.network.port_reports import PortReports
+from orchestra.control.controllers.network.service_use import ServiceUse
 from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
 from orchestra.control.controllers.node.lifecycle import NodeLifecycleReconciler
 from orchestra.control.home.tracker import Home
-from orchestra.features.published_ports.control.reports import PortReports
-from orchestra.features.scale_to_zero.service_use import ServiceUse
 from orchestra.features.volume_copies.control import volume_copies
 from orchestra.features.volume_copies.control.inputs import VolumeObserver, WhyUnplaced
 from orchestra.informers import Informers

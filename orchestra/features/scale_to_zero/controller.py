@@ -27,6 +27,7 @@ from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.network.plans.service_selectors import ServiceSelectorIndex
+from orchestra.control.controllers.network.service_use import ServiceUse
 from orchestra.control.controllers.network.sleeping_workloads import (
     ScaleToZeroEntry,
     ScaleToZeroIndex,
@@ -37,7 +38,6 @@ from orchestra.control.controllers.plans.pods import is_active, is_ready
 from orchestra.features.scale_to_zero import plans
 from orchestra.features.scale_to_zero.idle_surveys import IdleSurveys
 from orchestra.features.scale_to_zero.plans import SleepAction, SleepObserved, SleepState
-from orchestra.features.scale_to_zero.service_use import ServiceUse
 from orchestra.informers import BY_CONTROLLER, Informer, latest
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,

@@ -16,8 +16,8 @@ from typing import Final
 
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.units import NS_PER_MS
+from orchestra.control.controllers.network.service_use import ServiceUse, SurveyOutbox
 from orchestra.features.scale_to_zero.plans import SurveyResult
-from orchestra.features.scale_to_zero.service_use import ServiceUse, SurveyOutbox
 from orchestra.pb import agent_v1_pb2 as agent
 
 # The timeout of a survey in a small cluster.

@@ -9,12 +9,12 @@ import yaml
 from orchestra.aio.actor import OnDemand
 from orchestra.aio.supervisor import Supervisor
 from orchestra.apiserver.bundled import bundled_definitions
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.home.tracker import Home
 from orchestra.features.ingress.control.context import Edge
 from orchestra.features.ingress.control.demand import EdgeDemand
-from orchestra.features.ingress.control.route_feed import RouteFeed
 from orchestra.master.tree.control_plane import start_edge
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, NODE, SERVICE, SERVICE_CIDR

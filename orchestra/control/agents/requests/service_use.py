@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
-from orchestra.features.scale_to_zero.service_use import ServiceUse
+from orchestra.control.controllers.network.service_use import ServiceUse
 from orchestra.informers import Informer, latest
 from orchestra.objects.workloads.scale_to_zero import are_connections_held
 from orchestra.pb import discovery

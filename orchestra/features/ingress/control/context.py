@@ -13,13 +13,13 @@ from typing import Final, Generic, ParamSpec
 
 from orchestra.aio.actor import Actor
 from orchestra.aio.time_slicing import iterate_time_sliced
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
 from orchestra.control.home.tracker import Home
 from orchestra.features.ingress.control.away_feed import AwayFeed
 from orchestra.features.ingress.control.front_services import FrontServices
 from orchestra.features.ingress.control.proxies import Proxies
 from orchestra.features.ingress.control.proxy_options import follow_proxy_options
-from orchestra.features.ingress.control.route_feed import RouteFeed
 from orchestra.features.ingress.control.route_table import EntryChange, RouteTable, entry_removal
 from orchestra.features.ingress.control.tls_secrets import TlsSecrets
 from orchestra.informers import Informer

@@ -10,8 +10,8 @@ from typing import Final
 
 from orchestra.base.errors import DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.controllers.framework.contract import ControllerContext
-from orchestra.features.ingress.control.route_feed import RouteFeed
 from orchestra.features.ingress.model.https import DNS_ZONE_SECRET_TYPE
 from orchestra.objects.kinds import INGRESS, SECRET
 from orchestra.objects.network import gateways

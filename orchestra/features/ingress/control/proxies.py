@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
-from orchestra.features.ingress.control.route_feed import RouteFeed
+from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.informers import Informer
 from orchestra.objects.exposure.nodes import NodePlace, guarded_public_place
 from orchestra.objects.names import PROXY_LABEL

@@ -20,8 +20,8 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
+from orchestra.control.controllers.network.port_reports import PortReports
 from orchestra.features.published_ports.control.plan import NodeObserved, Outcome, has_to_wait, plan
-from orchestra.features.published_ports.control.reports import PortReports
 from orchestra.informers import latest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.exposure.defaults import of_published_port

@@ -24,7 +24,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
 if TYPE_CHECKING:
-    from orchestra.features.mesh.control.site_leases import SiteLeases
+    from orchestra.control.agents.health.site_leases import SiteLeases
 
 
 @dataclass(slots=True)
@@ -79,7 +79,7 @@ class SiteHealth:
     def _load_leases(self, node: str) -> "SiteLeases | None":
         """Returns the component for site leases, which it creates if this node needs it."""
         if self._leases is None and (self.sites.are_several or self._has_site_lease(node)):
-            from orchestra.features.mesh.control.site_leases import SiteLeases
+            from orchestra.control.agents.health.site_leases import SiteLeases
 
             self._leases = SiteLeases(self.objects, self.nodes, self.liveness, self.sites, self.renew)
         return self._leases
