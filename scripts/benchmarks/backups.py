@@ -26,8 +26,8 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from orchestra.features.backups.restic.locating import require_restic
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import cluster_of
-from tests.integration.backups.conftest import Where
-from tests.integration.backups.restic_clusters import DAYS, SERIES, Backups, Site
+from tests.integration.features.backups.conftest import Where
+from tests.integration.features.backups.restic_clusters import DAYS, SERIES, Backups, Site
 from tests.waiting import until
 
 GB = 10**9

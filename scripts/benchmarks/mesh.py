@@ -17,7 +17,7 @@ from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.mesh_throughput import ONE_BEHIND_NAT, running_cluster
 from scripts.benchmarks.processes import anonymous_mb, cpu_seconds, proportional_mb
 from scripts.site_network.layout import Lan
-from tests.integration.mesh.clusters import wait_for_kinds
+from tests.integration.features.mesh.clusters import wait_for_kinds
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import POD_PORT, SitesCluster
 

@@ -9,7 +9,7 @@ from statistics import median
 
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.pods import cluster_of
-from tests.integration.test_volume_copies import Database
+from tests.integration.features.volume_copies.test_volume_copies import Database
 
 ROUNDS = 5
 

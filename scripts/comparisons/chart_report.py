@@ -30,9 +30,9 @@ from orchestra.pb import core, custom, meta, networking
 from orchestra_agent.features.ingress.haproxy.desired import DesiredConfig, FrontListener
 from orchestra_agent.features.ingress.haproxy.proxy import HAProxyController
 from tests.first_tier import guarded
-from tests.integration.haproxy.rig import pem
-from tests.unit.control.edge.ingress.traefik_objects import traefik_definition
-from tests.unit.control.edge.leader import Leader, leading
+from tests.integration.features.ingress.haproxy.rig import pem
+from tests.unit.features.ingress.control.ingresses.traefik_objects import traefik_definition
+from tests.unit.features.ingress.control.leader import Leader, leading
 
 # The built-in kinds that an Ingress can refer to, with the Ingresses last.
 _KINDS = (SERVICE, CONFIG_MAP, SECRET, INGRESS)

@@ -4,7 +4,7 @@
 The programs agree if they print the same data, or if both refuse the file. An override file is read
 together with its main file, and a project with profiles is read again with all of them.
 With `--convert` it converts the projects to Kubernetes objects instead, and counts the warnings and errors.
-tests/integration/compose/test_loader.py calls `compare` for its own files.
+tests/integration/features/compose/test_loader.py calls `compare` for its own files.
 """
 
 import argparse

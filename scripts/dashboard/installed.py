@@ -43,5 +43,11 @@ def run_tests(source: str, arguments: Sequence[str]) -> int:
         shutil.copy(ROOT / "pyproject.toml", folder)
         environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
         # These tests are about the checkout.
-        command = python, "-m", "pytest", "--ignore=tests/integration/dashboard/test_page_code.py", *arguments
+        command = (
+            python,
+            "-m",
+            "pytest",
+            "--ignore=tests/integration/features/dashboard/test_page_code.py",
+            *arguments,
+        )
         return subprocess.run(command, cwd=folder, env=environment, check=False).returncode

@@ -66,7 +66,7 @@ def main(arguments: list[str]) -> int:
         case ["installed", "wheel" | "git" as source, *words]:
             from scripts.dashboard.installed import run_tests
 
-            return run_tests(source, words or ["tests/integration/dashboard"])
+            return run_tests(source, words or ["tests/integration/features/dashboard"])
         case ["pictures"]:
             from scripts.dashboard.pictures import take_pictures
 

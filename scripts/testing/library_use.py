@@ -50,7 +50,7 @@ ALLOWED = {
         _PYTHON, "tests/unit/test_long_work.py::test_large_json_can_be_interrupted_and_is_the_same"
     ),
     ("orchestra/images/archives.py", "_proc_member"): Allowance(
-        _PYTHON, "tests/unit/images/building/test_archives.py::test_refusals"
+        _PYTHON, "tests/unit/features/registry/test_archives.py::test_refusals"
     ),
     ("orchestra/images/distribution/unix_connector.py", "_create_connection"): _CONNECTOR,
     ("orchestra/images/distribution/unix_connector.py", "_factory"): _CONNECTOR,
@@ -65,7 +65,7 @@ ALLOWED = {
         "lexicon._private",
     ): Allowance(
         "dns-lexicon<4",
-        "tests/integration/edge/test_dns_providers.py::test_the_library_fits_our_table_and_writes_no_cache",
+        "tests/integration/features/ingress/test_dns_providers.py::test_the_library_fits_our_table_and_writes_no_cache",
     ),
 }
 

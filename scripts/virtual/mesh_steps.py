@@ -21,7 +21,7 @@ from scripts.site_network.layout import Lan, PublicMachine
 from scripts.site_network.network import router_of
 from scripts.virtual import node_image, node_machine
 from scripts.virtual.machine import Machine
-from tests.integration.mesh.clusters import paths
+from tests.integration.features.mesh.clusters import paths
 from tests.integration.sites_cluster import POD_PORT, SitesCluster, is_ready
 
 _SITES = (

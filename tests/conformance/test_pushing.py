@@ -10,7 +10,7 @@ import pytest
 from tests.conformance.place import pod
 from tests.images import busybox, registry
 from tests.needs import require
-from tests.unit.images.building.sources import folder, wheel
+from tests.unit.features.registry.sources import folder, wheel
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.beyond]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import aiohttp
 
 from tests.integration.clusters import PATIENT
-from tests.unit.images.building.sources import folder
+from tests.unit.features.registry.sources import folder
 from tests.waiting import until, until_heard
 
 EXAMPLE = (Path(__file__).parents[2] / "examples/app/main.py").read_text()

@@ -9,7 +9,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from tests.integration.sign_in.identity_provider import IdentityProvider, identity_provider
+from tests.integration.features.sign_in.identity_provider import IdentityProvider, identity_provider
 from tests.needs import require
 from tests.released.site import ROOT, Site
 from tests.released.stored import objects

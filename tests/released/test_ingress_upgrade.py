@@ -12,7 +12,7 @@ from tests.needs import needs_root, require
 from tests.released import ingress_client
 from tests.released.site import ROOT, Site
 from tests.released.versions import old_code
-from tests.unit.control.edge.tls import pair
+from tests.unit.features.ingress.control.tls import pair
 from tests.variants import exhaustive_except
 from tests.waiting import until
 

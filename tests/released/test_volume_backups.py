@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.backups.restic_clusters import site_of
-from tests.integration.backups.test_contents import pieces
-from tests.integration.backups.test_scheduled import RARELY
+from tests.integration.features.backups.restic_clusters import site_of
+from tests.integration.features.backups.test_contents import pieces
+from tests.integration.features.backups.test_scheduled import RARELY
 from tests.released.site import Site
 from tests.released.versions import VERSIONS, is_at_least, old_code
 from tests.variants import exhaustive_except

@@ -18,11 +18,11 @@ _SLOW_PATHS = (
     "tests/integration/fleet/",
     "tests/released/",
     "tests/chaos/",
-    "tests/integration/backups/",
-    "tests/integration/compose/",
-    "tests/integration/dashboard/",
+    "tests/integration/features/backups/",
+    "tests/integration/features/compose/",
+    "tests/integration/features/dashboard/",
     "tests/integration/kubernetes/",
-    "tests/integration/mesh/",
+    "tests/integration/features/mesh/",
 )
 
 # The paths of files that run one after another in the same process.

@@ -1,4 +1,4 @@
-// Runs npm's oidc-provider for tests/integration/sign_in/identity_provider.py.
+// Runs npm's oidc-provider for tests/integration/features/sign_in/identity_provider.py.
 // Each line of the standard input is the whole configuration as JSON. The answer is a line with the port and the
 // number of requests for each path. The process ends with its standard input.
 import { once } from "node:events";

@@ -10,7 +10,7 @@ from orchestra.objects.kinds import DEPLOYMENT
 from orchestra.pb import insight_v1_pb2 as insight
 from orchestra.pb import rbac
 from tests.integration.access.test_certificates import grant
-from tests.integration.access.test_deployers import deployers, deployment
+from tests.integration.features.compose.test_deployers import deployers, deployment
 from tests.waiting import until, until_read
 
 

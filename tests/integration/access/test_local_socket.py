@@ -27,7 +27,7 @@ from orchestra_agent.masters.identity.join_messages import JoinArguments, JoinEx
 from orchestra_agent.masters.identity.node_identity import run_join_process
 from tests.integration.access.secure_master import secure_master
 from tests.integration.cuttable import Cuttable
-from tests.integration.registry.calls import pull, push
+from tests.integration.features.registry.calls import pull, push
 from tests.needs import needs, needs_root
 from tests.waiting import DEADLINE_SECONDS
 

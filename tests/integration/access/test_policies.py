@@ -12,7 +12,7 @@ from orchestra.objects.policies.flow_defaults import DEFAULT_FLOW_SCHEMAS, DEFAU
 from tests.integration.access.secure_master import secure_master
 from tests.integration.access.test_rest import DEFAULT, Rest, administrator
 from tests.unit.api.rest import test_mutating_policies as mutating
-from tests.unit.store.objects.admission.test_policies import config, enforce, made, policy
+from tests.unit.apiserver.admission.test_policies import config, enforce, made, policy
 from tests.waiting import until
 
 PF = ("x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid")

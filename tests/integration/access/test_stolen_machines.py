@@ -25,7 +25,7 @@ from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.masters.identity.join_messages import JoinArguments, JoinExitCode
 from orchestra_agent.masters.identity.node_identity import run_join_process
 from tests.integration.access.secure_master import secure_master
-from tests.unit.control.edge.ingress.signing_in import dashboard, protected
+from tests.unit.features.ingress.control.ingresses.signing_in import dashboard, protected
 from tests.unit.store import samples
 from tests.waiting import until
 

@@ -6,9 +6,9 @@ import sys
 from typing import Final
 
 from orchestra.objects.exposure.verdicts import EXPOSURE
+from tests.integration.features.vpn.clients import command, ingress
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import POD_PORT, SitesCluster, is_ready
-from tests.integration.vpn.clients import command, ingress
 
 Manifest = dict[str, object]
 

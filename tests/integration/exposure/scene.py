@@ -11,8 +11,8 @@ from scripts.harness.network import CENTRE, run_ip, run_with_input
 from scripts.site_network.ipv6 import add_ipv6
 from scripts.site_network.layout import Lan, PublicMachine
 from scripts.site_network.network import router_of
+from tests.integration.features.vpn.clients import CAFE
 from tests.integration.sites_cluster import SitesCluster
-from tests.integration.vpn.clients import CAFE
 
 NODES: Final = ("vm", "pi")
 # A machine on the internet, another customer in the VM's subnet, and a machine on the Pi's LAN.

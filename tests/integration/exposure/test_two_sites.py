@@ -17,9 +17,9 @@ from tests.integration.exposure.attempts import Attempt, wait_for_answers, watch
 from tests.integration.exposure.listing import read_listing
 from tests.integration.exposure.scene import MASTER_FLAGS, NEIGHBOUR, NODES, STRANGER, TV, Scene, new_scene
 from tests.integration.exposure.survey import Claim, Survey, agreed_survey
+from tests.integration.features.vpn.clients import new_client
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import is_ready, master_on
-from tests.integration.vpn.clients import new_client
 from tests.needs import needs, needs_sites
 
 pytestmark = [needs_sites, needs("haproxy", "wg", "wg-quick"), pytest.mark.timeout(900)]

@@ -10,8 +10,8 @@ from tests.integration.exposure import applications
 from tests.integration.exposure.attempts import Attempt, wait_for_answers
 from tests.integration.exposure.scene import MASTER_FLAGS, NEIGHBOUR, NODES, STRANGER, Scene, new_scene
 from tests.integration.exposure.survey import Claim, agreed_survey
+from tests.integration.features.vpn.clients import cluster_ip, command
 from tests.integration.netns_cluster import until
-from tests.integration.vpn.clients import cluster_ip, command
 from tests.needs import needs, needs_sites
 from tests.released.versions import old_code
 

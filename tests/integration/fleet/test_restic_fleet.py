@@ -21,7 +21,7 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.rolling_changes import copy_upgrade
 from orchestra.hosts.fleet.ssh.shell import SshPool
-from tests.integration.backups.conftest import bucket  # noqa: F401
+from tests.integration.features.backups.conftest import bucket  # noqa: F401
 from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.laptop import Laptop
 from tests.integration.fleet.machines import Machines

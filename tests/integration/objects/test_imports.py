@@ -37,7 +37,7 @@ def test_the_bundled_definitions_load_no_schema() -> None:
 
 def test_the_bundled_kinds_are_validated_without_the_cel_compiler() -> None:
     code = (
-        "from tests.unit.store.objects.bundled.test_checks import ROWS, errors_of\n"
+        "from tests.unit.apiserver.bundled.test_checks import ROWS, errors_of\n"
         "assert all(errors_of(invalid, valid) and not errors_of(valid) for valid, invalid, *_ in ROWS)"
     )
     assert not [name for name in loaded_by(code) if name.startswith("orchestra.objects.cel.compiler")]

@@ -11,8 +11,8 @@ from urllib.parse import urljoin
 import aiohttp
 
 from scripts.harness.network import CENTRE
+from tests.integration.features.sign_in.identity_provider import PASSWORD
 from tests.integration.fleet.site_machines import LAPTOP
-from tests.integration.sign_in.identity_provider import PASSWORD
 from tests.integration.story.world import World
 from tests.waiting import until
 

@@ -14,10 +14,10 @@ from pathlib import Path
 from scripts.harness.network import CENTRE, run_ip
 from scripts.site_network.network import SiteNetwork
 from tests.images import Registry, registry
-from tests.integration.edge import pebble
+from tests.integration.features.diagnosis.notifications.receiver import Receiver, receiving
+from tests.integration.features.ingress import pebble
+from tests.integration.features.sign_in.identity_provider import IdentityProvider, identity_provider
 from tests.integration.installed_tools import program
-from tests.integration.notifications.receiver import Receiver, receiving
-from tests.integration.sign_in.identity_provider import IdentityProvider, identity_provider
 from tests.serving_certificates import AUTHORITY, made
 from tests.waiting import until_blocking
 

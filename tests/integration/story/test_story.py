@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.docker_engine import needs_docker
+from tests.integration.features.sign_in.identity_provider import CLIENT_SECRET
 from tests.integration.fleet.laptop import ROOT
 from tests.integration.fleet.wheels import wheel_of
-from tests.integration.sign_in.identity_provider import CLIENT_SECRET
 from tests.integration.story import internet
 from tests.integration.story.checks import Rows, check_exposure, check_sites, status_with
 from tests.integration.story.manual import written
@@ -122,7 +122,7 @@ class Story:
 
     async def install_beside_docker(self) -> None:
         await asyncio.to_thread(self.world.start_docker, "pi1")
-        await self.type(f"cp -r {ROOT}/tests/integration/compose/projects/notes .")
+        await self.type(f"cp -r {ROOT}/tests/integration/features/compose/projects/notes .")
         await self.type("cd notes && docker-compose --progress quiet up -d --wait", INSTALL)
         await self.check("Nodes:    1 of 1 ready", "No applications")
 

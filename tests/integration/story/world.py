@@ -13,7 +13,7 @@ from shutil import which
 from scripts.harness.network import CENTRE
 from scripts.installer.programs import TOOLS
 from scripts.site_network.layout import Lan, PublicMachine
-from tests.integration.compose.images import publish
+from tests.integration.features.compose.images import publish
 from tests.integration.fleet.laptop import ROOT, Terminal
 from tests.integration.fleet.site_machines import LAPTOP, SiteMachines
 from tests.integration.story import internet

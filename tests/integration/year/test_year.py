@@ -14,9 +14,9 @@ import shutil
 import pytest
 
 from tests.images import busybox
-from tests.integration.backups.bad_line import bad_line
-from tests.integration.backups.conftest import bucket  # noqa: F401
-from tests.integration.compose.site import open_site
+from tests.integration.features.backups.bad_line import bad_line
+from tests.integration.features.backups.conftest import bucket  # noqa: F401
+from tests.integration.features.compose.site import open_site
 from tests.integration.year.applications import IMAGE_WITH_VOLUME
 from tests.integration.year.owner import NODES, Operator
 from tests.needs import needs, needs_root

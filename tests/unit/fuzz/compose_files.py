@@ -3,7 +3,7 @@
 from orchestra.features.compose.loading import PASTED_TEXT_LIMITS, MemoryReader, is_compose, load_project
 from orchestra.features.compose.project import ComposeError
 from orchestra.features.compose.rendering import render_json, render_yaml
-from tests.unit.compose.loading.projects import EVERY_KEY, PROJECTS
+from tests.unit.features.compose.loading.projects import EVERY_KEY, PROJECTS
 
 _SEPARATOR = b"\0"
 _NAMES = ("compose.yaml", ".env", "compose.override.yaml", "other.yaml")

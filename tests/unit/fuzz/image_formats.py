@@ -37,7 +37,7 @@ from tests.unit.agents.images.archives import (
     symlink,
     unpacked,
 )
-from tests.unit.images.building.sources import docker_archive
+from tests.unit.features.registry.sources import docker_archive
 
 _DIGEST = "sha256:" + "a" * 64
 _BLOB = {"digest": _DIGEST, "size": 1, "platform": {"os": "linux", "architecture": "arm", "variant": "7"}}

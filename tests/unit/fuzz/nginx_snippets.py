@@ -10,8 +10,8 @@ from orchestra.features.ingress.model.annotations.snippets import reading  # noq
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.features.ingress.haproxy.hosts import plan_host
 from orchestra_agent.features.ingress.haproxy.scripts import host_scripts  # noqa: F401
-from tests.unit.control.edge.ingress.translating import Objects
-from tests.unit.control.edge.leader import ingress
+from tests.unit.features.ingress.control.ingresses.translating import Objects
+from tests.unit.features.ingress.control.leader import ingress
 
 # The first byte chooses the annotation.
 SNIPPETS = [

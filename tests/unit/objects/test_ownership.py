@@ -1,4 +1,4 @@
-"""Sets of fields and their stored form. tests/unit/store/objects has the rules, on a store."""
+"""Sets of fields and their stored form. tests/unit/apiserver has the rules, on a store."""
 
 import hashlib
 import json

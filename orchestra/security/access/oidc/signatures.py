@@ -1,6 +1,6 @@
 """Parses ID tokens, which are JSON Web Tokens (JWT), and checks their signatures and standard claims.
 
-The verdicts are those of kube-apiserver, as `tests/integration/sign_in/test_verdicts.py` checks.
+The verdicts are those of kube-apiserver, as `tests/integration/features/sign_in/test_verdicts.py` checks.
 """
 
 import base64

@@ -29,7 +29,7 @@ from tests.integration.agents.devices.plugins import (
     until_event,
     write_spec,
 )
-from tests.integration.compose.site import Folder
+from tests.integration.features.compose.site import Folder
 from tests.needs import needs_root
 from tests.waiting import until
 

@@ -18,8 +18,8 @@ from orchestra_agent.features.drbd.resource import Resource
 from orchestra_agent.features.volume_copies.copier.frames import FrameStream
 from orchestra_agent.features.volume_copies.copier.tree import opened
 from orchestra_agent.features.volume_copies.copier.verbs import run_command
-from tests.integration.agents.volumes.repositories import Repository
-from tests.integration.backups.restic_clusters import remove_restic
+from tests.integration.features.backups.agent.repositories import Repository
+from tests.integration.features.backups.restic_clusters import remove_restic
 from tests.needs import needs
 from tests.waiting import until
 

@@ -5,7 +5,7 @@ import pytest
 from orchestra.api.grpc.members import Members
 from orchestra.base.errors import NotFound
 from orchestra.pb import api_v1_pb2 as api
-from tests.unit.api.etcd.single_member import SingleMember
+from tests.unit.features.etcd_api.single_member import SingleMember
 
 
 async def test_an_empty_name_does_not_match_a_member_without_a_name() -> None:

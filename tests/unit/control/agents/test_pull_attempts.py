@@ -8,7 +8,7 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.pb.images_v1_pb2 import PullRequest
 from orchestra.security.auth.default_roles import default_roles
 from orchestra.security.auth.rules import allows
-from tests.unit.api.grpc.test_vpn_gateways import node
+from tests.unit.features.vpn.test_vpn_gateways import node
 
 
 @pytest.mark.parametrize(

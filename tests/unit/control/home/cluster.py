@@ -13,7 +13,7 @@ from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import meta
 from tests.conformance.place import message
-from tests.unit.control.edge.leader import Agent, Leader, leading
+from tests.unit.features.ingress.control.leader import Agent, Leader, leading
 from tests.waiting import until
 
 SECRET = "envFrom: [{secretRef: {name: %s}}]"

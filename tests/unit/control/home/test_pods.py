@@ -20,8 +20,8 @@ from orchestra.objects.network.published_ports import HOST_PORTS_CLASS
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.conformance.place import message
-from tests.unit.control.edge.leader import ingress
 from tests.unit.control.home.cluster import SECRET, service_of, sites, workload
+from tests.unit.features.ingress.control.leader import ingress
 
 RAN = {Standing.RAN_AT_HOME.value}
 PRIVATE = {Standing.PRIVATE.value}

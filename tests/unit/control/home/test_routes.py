@@ -12,9 +12,9 @@ from orchestra.objects.kinds import INGRESS
 from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.nodes import CONTROL_PLANE_LABEL
 from orchestra.pb import core
-from tests.unit.control.edge.ingress.signing_in import KEYS, dashboard, protected
-from tests.unit.control.edge.leader import ingress, matching_rule, service
-from tests.unit.control.edge.tls import pair, secret
+from tests.unit.features.ingress.control.ingresses.signing_in import KEYS, dashboard, protected
+from tests.unit.features.ingress.control.leader import ingress, matching_rule, service
+from tests.unit.features.ingress.control.tls import pair, secret
 
 HASH = b"{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="
 

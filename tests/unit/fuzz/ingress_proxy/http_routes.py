@@ -4,7 +4,7 @@ import json
 
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
-from tests.unit.control.edge.gateways.planning import HTTP, Plans
+from tests.unit.features.ingress.control.gateways.planning import HTTP, Plans
 from tests.unit.fuzz.ingress_proxy.annotation_values import varied
 from tests.unit.fuzz.ingress_proxy.choices import Choices
 

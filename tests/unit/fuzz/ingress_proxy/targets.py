@@ -1,7 +1,7 @@
 """The fuzz targets for the ingress proxy: from users' objects, or from a master's messages, to HAProxy's files.
 
 `test_targets.py` runs them with fixed seeds, and `scripts/fuzz` searches further. The same inputs reach a real
-HAProxy in `tests/integration/haproxy/test_generated_objects.py`.
+HAProxy in `tests/integration/features/ingress/haproxy/test_generated_objects.py`.
 """
 
 import json
@@ -23,8 +23,8 @@ from orchestra_agent.features.ingress.haproxy.plan import ProxyPlan, ProxyPlanne
 from orchestra_agent.features.ingress.haproxy.scripts import host_scripts, rule_scripts  # noqa: F401
 from orchestra_agent.features.ingress.haproxy.state import advance_state, fresh_state
 from orchestra_agent.features.ingress.route_entries import RouteEntries
-from tests.unit.control.edge.ingress.translating import translate_all
-from tests.unit.control.edge.leader import ingress, service
+from tests.unit.features.ingress.control.ingresses.translating import translate_all
+from tests.unit.features.ingress.control.leader import ingress, service
 from tests.unit.fuzz.ingress_proxy import messages, syntax
 from tests.unit.fuzz.ingress_proxy.choices import Choices
 from tests.unit.fuzz.ingress_proxy.http_routes import route_hosts

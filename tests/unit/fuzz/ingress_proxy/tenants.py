@@ -11,10 +11,10 @@ from orchestra.features.ingress.model.annotations.traefik import (
     version_1,
 )
 from orchestra.pb import core, networking
-from tests.unit.control.edge.authorities import Identity, authority, secret_of
-from tests.unit.control.edge.ingress.traefik_objects import resource
-from tests.unit.control.edge.ingress.translating import global_settings
-from tests.unit.control.edge.leader import ingress, service
+from tests.unit.features.ingress.control.authorities import Identity, authority, secret_of
+from tests.unit.features.ingress.control.ingresses.traefik_objects import resource
+from tests.unit.features.ingress.control.ingresses.translating import global_settings
+from tests.unit.features.ingress.control.leader import ingress, service
 from tests.unit.fuzz.ingress_proxy.annotation_values import MIDDLEWARE_SPECS, value_for, varied
 from tests.unit.fuzz.ingress_proxy.choices import Choices
 

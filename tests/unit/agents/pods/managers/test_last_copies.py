@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from orchestra.objects.volumes.failover_readiness import OWED, REPLICA_STATE, WHOLE
 from orchestra_agent.pods.managers.node_shutdown import wait_for_last_copies
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from tests.unit.control.controllers.storage.plans.copies.test_planner import World
+from tests.unit.features.volume_copies.plans.test_planner import World
 
 
 async def test_the_wait_ends_with_the_copy_the_session_or_the_time():

@@ -18,7 +18,7 @@ from orchestra.objects.volumes.drbd import Mirror, write_mirror
 from orchestra.objects.volumes.matching import UNCONFIRMED
 from orchestra.objects.volumes.versions import VERSION, version_of
 from orchestra.pb import agent_v1_pb2 as wire
-from tests.unit.control.controllers.storage.plans.copies.test_planner import REPLICATED, S, World
+from tests.unit.features.volume_copies.plans.test_planner import REPLICATED, S, World
 
 RESTORED_NS = 1000 * S
 

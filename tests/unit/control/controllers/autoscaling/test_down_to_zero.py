@@ -17,7 +17,7 @@ from tests.unit.control.controllers.autoscaling.autoscalers import (
     resource,
 )
 from tests.unit.control.controllers.autoscaling.test_reconciler import QUEUE, Adapter, serve
-from tests.unit.control.controllers.scale_to_zero.test_controller import WEB, Agent, service
+from tests.unit.features.scale_to_zero.control.test_controller import WEB, Agent, service
 
 # Longer than the default stabilization window for scaling down.
 SETTLED_SECONDS = 400

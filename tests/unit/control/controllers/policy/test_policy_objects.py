@@ -12,7 +12,7 @@ from orchestra.objects.policies.flow_defaults import (
     DEFAULT_FLOW_SCHEMAS,
     DEFAULT_PRIORITY_LEVELS,
 )
-from tests.unit.store.objects.admission.test_policies import policy
+from tests.unit.apiserver.admission.test_policies import policy
 
 
 @pytest.fixture

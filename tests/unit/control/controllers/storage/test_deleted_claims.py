@@ -18,10 +18,10 @@ from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, 
 from orchestra.objects.volumes.copies import CONVERT, Copies, Task, read_copies, write_copies
 from orchestra.pb import core, meta, storage
 from tests.unit.control.controllers.cluster import World
-from tests.unit.control.controllers.maintenance.test_drains import preview
 from tests.unit.control.controllers.storage.test_missing_data import CLAIM, claim_of_size, provided_claim
-from tests.unit.control.controllers.storage.test_volume_copies import Site, running, site
-from tests.unit.control.insight.test_csi_explanations import no_advice
+from tests.unit.features.diagnosis.test_csi_explanations import no_advice
+from tests.unit.features.maintenance.test_drains import preview
+from tests.unit.features.volume_copies.test_volume_copies import Site, running, site
 
 __all__ = ["site"]
 

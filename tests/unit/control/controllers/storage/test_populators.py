@@ -12,9 +12,9 @@ from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta, storage
 from tests.conformance.claims import claim, storage_class, user, volume
 from tests.conformance.place import message
-from tests.unit.control.insight.test_csi_explanations import cause
 from tests.unit.control.rig import scheduled_world
 from tests.unit.control.scheduling.test_mirrored_claims import join
+from tests.unit.features.diagnosis.test_csi_explanations import cause
 
 SOURCE = {"apiGroup": "backup.example.com", "kind": "Restore", "name": "nightly"}
 AWAITED = 'a volume populator to fill its volume from the Restore.backup.example.com "nightly"'

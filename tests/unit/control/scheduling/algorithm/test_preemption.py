@@ -8,10 +8,10 @@ from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta, policy
 from tests.conformance.place import SLEEP, container, is_deleting, message, names, pod
 from tests.conformance.policies import budget
+from tests.unit.apiserver.admission.test_plugins import priority_class
 from tests.unit.control.scheduling.algorithm.test_cycle import cluster, node
 from tests.unit.control.scheduling.making import HOST, ZONE, apart, near, shape, spread, zoned
 from tests.unit.control.scheduling.test_scheduler import add_node, bound, refused, scheduling
-from tests.unit.store.objects.admission.test_plugins import priority_class
 
 ALLOWS_ONE = policy.PodDisruptionBudget(metadata={"uid": "1"}, status={"disruptionsAllowed": 1})
 SPENT = policy.PodDisruptionBudget()

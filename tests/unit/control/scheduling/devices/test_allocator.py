@@ -19,7 +19,6 @@ from orchestra.objects.devices.selectors import compile_selector
 from orchestra.objects.devices.taints import eviction_time
 from orchestra.objects.generic.validation import validate_create
 from orchestra.pb import core, resource
-from tests.unit.control.node_autoscaler import test_plan as autoscaler
 from tests.unit.control.scheduling.devices.making import (
     DRIVER,
     claim,
@@ -32,6 +31,7 @@ from tests.unit.control.scheduling.devices.making import (
     template,
 )
 from tests.unit.control.scheduling.making import ZONE, in_zone
+from tests.unit.features.node_autoscaler import test_plan as autoscaler
 
 OF_DRIVER = f'device.attributes["{DRIVER}"]'
 SAME_BUS = [{"matchAttribute": f"{DRIVER}/bus"}]

@@ -10,7 +10,7 @@ from orchestra.security.access.authn import provider_users
 from orchestra.security.access.authn.provider_users import ProviderLogin, ProviderUsers, Revoked, StampedToken
 from orchestra.security.access.authn.user_revocation import revoke_user
 from orchestra.security.auth.model import User
-from tests.unit.security.access.authn.test_vpn_records import GATEWAY, Person, add, cache, clock
+from tests.unit.features.vpn.test_vpn_records import GATEWAY, Person, add, cache, clock
 
 __all__ = ["cache", "clock"]
 

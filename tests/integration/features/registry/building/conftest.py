@@ -1,0 +1,3 @@
+"""The fixtures of the first tier's tests of building serve here too."""
+
+from tests.unit.features.registry.conftest import place, said  # noqa: F401 - pytest finds them by name

@@ -1,3 +1,0 @@
-"""The fixtures of the first tier's tests of building serve here too."""
-
-from tests.unit.images.building.conftest import place, said  # noqa: F401 - pytest finds them by name
