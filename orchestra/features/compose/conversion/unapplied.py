@@ -2,8 +2,8 @@
 
 A protection is an error, because the project would be less safe than its file says. Other keys are warnings.
 A value that changes nothing a user could observe gets no note, such as `logging.driver: json-file`.
-tests/unit/features/compose/conversion/test_keys.py lists those keys, and fails for any key of the model that is
-neither converted, reported nor listed.
+tests/unit/features/compose/conversion/test_keys.py lists those keys, and fails for any key of the model that
+is neither converted, reported nor listed.
 """
 
 import re

@@ -16,8 +16,8 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import cache_folder
 
-# The versions with which tests/integration/features/ingress/haproxy has passed, oldest first. docs/development/testing.md says
-# how to try another one.
+# The versions with which tests/integration/features/ingress/haproxy has passed, oldest first.
+# docs/development/testing.md says how to try another one.
 TESTED_VERSIONS: Final = ((2, 4), (2, 6), (3, 0), (3, 2), (3, 4))
 VERSION_MIN: Final = TESTED_VERSIONS[0]
 # A bundled HAProxy is at FOLDER/BUNDLE_LINK/BUNDLE_EXECUTABLE_PATH, where BUNDLE_LINK is a symbolic link to

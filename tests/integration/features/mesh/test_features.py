@@ -151,7 +151,7 @@ async def test_a_certificate_is_validated_through_the_vm(tmp_path: Path):
 
 
 def serve_over_https(cluster: SitesCluster) -> None:
-    manifest = (Path(__file__).parents[3] / "examples/web.yaml").read_text()
+    manifest = (Path(__file__).parents[4] / "examples/web.yaml").read_text()
     manifest = manifest.replace("      containers:", "      nodeName: pi1\n      containers:")
     (cluster.directory / "web.yaml").write_text(manifest.replace("replicas: 3", "replicas: 1"))
     cluster.cli("apply", "-f", str(cluster.directory / "web.yaml"))

@@ -132,6 +132,6 @@ async def main():
 asyncio.run(main())
 """
     subprocess.run(
-        [sys.executable, "-c", program, tmp_path / "m1"], cwd=Path(__file__).parents[3], check=True
+        [sys.executable, "-c", program, tmp_path / "m1"], cwd=Path(__file__).parents[4], check=True
     )
     assert not (tmp_path / "m1/registry").exists()

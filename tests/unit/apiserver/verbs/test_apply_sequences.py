@@ -25,7 +25,7 @@ IDENTITY = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp", 
 
 def sequences() -> list[Any]:
     found: list[Any] = []
-    for line in (Path(__file__).parents[4] / "testdata/apply/sequences.jsonl").read_text().splitlines():
+    for line in (Path(__file__).parents[3] / "testdata/apply/sequences.jsonl").read_text().splitlines():
         row = json.loads(line)
         if "op" in row:
             found[-1].values[1].append(row)

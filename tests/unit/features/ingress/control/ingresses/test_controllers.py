@@ -244,7 +244,7 @@ def test_a_node_cannot_ask_for_the_keys():
 
 
 async def test_the_policy_of_the_manual_keeps_a_tenant_to_its_hosts(leader):
-    manual = (Path(__file__).parents[5] / "docs/how-to/ingress.md").read_text()
+    manual = (Path(__file__).parents[6] / "docs/how-to/ingress.md").read_text()
     policy = next(block for block in manual.split("```") if "kind: ValidatingAdmissionPolicy" in block)
     loaded = load_documents(policy.removeprefix("yaml").encode(), "manual")
     await leader.create(*(each.obj for each in loaded.objects))

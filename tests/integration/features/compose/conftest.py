@@ -1,0 +1,1 @@
+from tests.integration.access.conftest import master  # noqa: F401 - pytest finds it by name
