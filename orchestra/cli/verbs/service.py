@@ -159,7 +159,7 @@ def _guard(session: Session) -> int:
     layout = _service_from_arguments(session).layout
     if layout.role != AGENT:
         raise UsageError("only an agent encrypts the traffic between nodes")
-    from orchestra.features.mesh.commands.guarding import guard_agent
+    from orchestra.cli.install.guarding import guard_agent
 
     session.print_line(guard_agent(layout))
     return 0

@@ -19,7 +19,7 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import try_lock
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Context, config_path, load_config
-from orchestra.features.mesh.hosts.contexts import context_addresses
+from orchestra.hosts.fleet.context_addresses import context_addresses
 from orchestra.hosts.fleet.inventory.files import inventory_text, load_inventory
 from orchestra.hosts.fleet.inventory.hosts import Inventory, InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation

@@ -5,5 +5,5 @@ the sites, which the agents run. `docs/how-to/sites.md` is the user's guide.
 
 `survey.py` finds out which hosts reach which, and `topology.py` draws the conclusions without I/O.
 `joining.py` brings the agents into the mesh, in an order that works. `wireguard.py` supplies wireguard-go,
-and `contexts.py` chooses the addresses at which the user's computer calls the masters.
+and `hosts/fleet/context_addresses.py` chooses the addresses at which the user's computer calls the masters.
 """
