@@ -11,7 +11,7 @@ from pathlib import Path
 from packaging.utils import canonicalize_name
 
 from orchestra.aio.python_programs import run_pip
-from orchestra.features.backups.restic.locating import VERSION as RESTIC_VERSION
+from orchestra.base.system.host_programs import RESTIC_VERSION
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON
 from orchestra.hosts.fleet.bundles.source import running_source

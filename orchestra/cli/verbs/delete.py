@@ -140,7 +140,7 @@ async def _delete(session: Session) -> int:
 def _warn_about_nodes(session: Session, objects: Iterable[ApiObject]) -> None:
     for obj in objects:
         if isinstance(obj, core.Node):
-            from orchestra.features.diagnosis.model.cluster import deletion_warning
+            from orchestra.objects.pods.readiness import deletion_warning
 
             if warning := deletion_warning(obj):
                 session.warn(f"Warning: {warning}")

@@ -10,13 +10,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import IPv4Address
 from typing import Final, NamedTuple
 
-from orchestra.features.diagnosis.model.cluster import DUPLICATE_MACHINE_ID_REMEDY
 from orchestra.hosts.doctor.clocks import clock_skew_findings, median_offset
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import close_port_command, open_port_remedy, saving_firewalls
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.services.layout import AGENT, FIREWALL_RECORD, MASTER
-from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.objects.findings.finding import DUPLICATE_MACHINE_ID_REMEDY, Finding, abbreviate_names
 from orchestra.objects.network.sites import is_public
 
 # Creates the record of `firewall_rules.py`. The next examination begins by adding the rules.

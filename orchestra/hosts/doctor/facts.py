@@ -11,7 +11,7 @@ from ipaddress import IPv4Network, ip_address
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.mesh.model.wireguard_program import PROGRAM_NAMES
+from orchestra.base.system.host_programs import WIREGUARD_GO_NAMES
 from orchestra.hosts.doctor.firewalls import FirewallChain, find_dropping_chains
 from orchestra.objects.network.sites import is_private
 
@@ -133,7 +133,7 @@ class MachineFacts:
     @property
     def has_wireguard_go(self) -> bool:
         """Whether wireguard-go is installed on the system. A copy from `orchestra fleet` does not count."""
-        return not self.programs.isdisjoint(PROGRAM_NAMES)
+        return not self.programs.isdisjoint(WIREGUARD_GO_NAMES)
 
     def lacks_address(self, address: str) -> bool:
         """Whether an address is certainly not one of the machine's, so that others cannot reach it there.

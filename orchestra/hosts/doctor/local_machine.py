@@ -17,8 +17,6 @@ import yaml
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import namespace_rules, rootless
-from orchestra.features.ingress.model.haproxy_program import NoHAProxy, find_haproxy, haproxy_remedy
-from orchestra.hosts.doctor.edge import haproxy_version_findings, web_port_findings
 from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
@@ -118,28 +116,6 @@ def _runs_agent(uid: int) -> bool:
             if role and role[1] == AGENT and process.stat().st_uid == uid:
                 return True
     return False
-
-
-def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: bool) -> list[Finding]:
-    """Returns the problems that keep this machine's agent from serving Ingress and Gateway routes.
-
-    `has_routes` says that the cluster is known to have routes. Without routes, nothing is checked.
-    """
-    # The user may lack the credentials to ask the cluster whether it has routes. So also look for the file
-    # DATA_DIR/kept/proxy, in which the agent saves the routes once it has received any.
-    if AGENT not in purpose.roles or not (
-        has_routes or os.path.exists(f"{purpose.data_dir(AGENT)}/kept/proxy")
-    ):
-        return []
-    # --proxy-ports moves the routes away from ports 80 and 443.
-    findings = [] if purpose.flag(AGENT, "proxy-ports") else list(web_port_findings(facts))
-    try:
-        findings += haproxy_version_findings(find_haproxy(), haproxy_remedy(is_installed=True))
-    except NoHAProxy as missing:
-        findings.append(
-            Finding(f"{missing.why}, so this machine serves no routes", missing.remedy, is_fatal=False)
-        )
-    return findings
 
 
 def apply_fix(finding: Finding) -> None:

@@ -17,7 +17,7 @@ The script's first argument is the value of SSH_CONNECTION, which sudo does not 
 are the folders whose file systems are to be measured.
 """
 
-from orchestra.features.backups.restic.locating import VERSION as RESTIC_VERSION
+from orchestra.base.system.host_programs import RESTIC_VERSION
 
 FACTS_SCRIPT = (
     f"restic_version={RESTIC_VERSION}"

@@ -7,8 +7,6 @@ from posixpath import dirname
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.hosts import restoring
-from orchestra.features.diagnosis.model.cluster import deletion_warning
 from orchestra.features.mesh.hosts.status import pair_that_needs, read_status
 from orchestra.hosts.fleet import firewalls
 from orchestra.hosts.fleet.bundles import releases
@@ -27,9 +25,11 @@ from orchestra.hosts.services.layout import (
     DATA_DIRS,
     ENVIRONMENT_FILE,
     MASTER,
+    RESTORE_FOLDER,
     ServiceLayout,
 )
 from orchestra.objects.kinds import PERSISTENT_VOLUME
+from orchestra.objects.pods.readiness import deletion_warning
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
 from orchestra.objects.volumes.drbd_readiness import (
     claim_text,
@@ -232,7 +232,7 @@ async def uninstall(remote: RemoteHost, *, delete_data: bool, remains: Remains |
         folders.append(folder)
     # An unfinished restore leaves its copy of the backup in RESTORE_FOLDER.
     records = (ADDRESSES_FILE, SESSION_FILE, *RECORD_FILES.values())
-    await shell.run('rm -rf "$@"', restoring.RESTORE_FOLDER, ENVIRONMENT_FILE, *records)
+    await shell.run('rm -rf "$@"', RESTORE_FOLDER, ENVIRONMENT_FILE, *records)
     await firewalls.take_back(remote)
     # An interrupted upgrade may have left this record.
     await remote.set_fallback(release="")

@@ -12,7 +12,6 @@ from dataclasses import replace
 from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError, Unauthorized
 from orchestra.base.versions import REPORTED_VERSION
-from orchestra.features.mesh.hosts.new_masters import is_beside_a_master
 from orchestra.hosts.doctor.edge import web_port_findings
 from orchestra.hosts.doctor.firewalls import masters_ports_advice
 from orchestra.hosts.doctor.purpose import MachinePurpose
@@ -25,7 +24,7 @@ from orchestra.hosts.fleet.remote import LOCAL_HEAD, RemoteHost
 from orchestra.hosts.fleet.rolling_changes import copy_upgrade
 from orchestra.hosts.install import joining
 from orchestra.hosts.install.machine import first_line_of_settings, refuse_foreign_data, repair_release
-from orchestra.hosts.install.plan import InstallRequest, desired_host, unfinished_join
+from orchestra.hosts.install.plan import InstallRequest, desired_host, is_beside_a_master, unfinished_join
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.security.auth.tokens import JoinString, parse_join_string
 

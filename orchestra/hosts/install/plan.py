@@ -6,12 +6,15 @@ An `Installation` is what the machine has now, and an `InventoryHost` is what it
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
+from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import FOLLOW_ADDRESS, Installation, Settings
 from orchestra.hosts.fleet.recognizing import with_installed_settings
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.names import dns_subdomain
+from orchestra.objects.network.sites import is_public, network_with
 from orchestra.security.auth.tokens import JoinString
 
 
@@ -94,3 +97,10 @@ def unfinished_join(installed: Installation) -> str:
     # The master joins first. Its own node then needs no string from the user.
     first_role = next(iter(installed.roles), AGENT)
     return str(installed.settings.get(first_role, {}).get("join", ""))
+
+
+def is_beside_a_master(facts: MachineFacts, masters: Iterable[str]) -> bool:
+    """Whether one of these HOST:PORT is on a machine's own private LAN. A VPN does not count."""
+    own = facts.default_address or facts.address
+    lan = None if is_public(own) else network_with(own, facts.networks)
+    return lan is not None and any(network_with(host_and_port(each)[0], [lan]) for each in masters)

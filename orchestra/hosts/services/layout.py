@@ -14,6 +14,8 @@ ROLES = (MASTER, AGENT)
 DATA_DIRS = {MASTER: "/var/lib/orchestra", AGENT: "/var/lib/orchestra-agent"}
 # The folder into which `orchestra fleet` installs releases.
 INSTALL_DIR = "/opt/orchestra"
+# Holds a snapshot of the store while it is saved or restored, outside the data directories.
+RESTORE_FOLDER = "/var/lib/orchestra-restore"
 # Lists the Unix users to whom `orchestra install` has given a context, so that `uninstall` finds them.
 ACCOUNTS_FILE = "/etc/orchestra/accounts"
 # Lists the rules that `orchestra fleet` has added to the machine's firewall.

@@ -7,6 +7,10 @@ from dataclasses import dataclass, field
 # The type of the Secrets that `features/diagnosis/model/notifications.py` parses. A master loads that module
 # only if there is one.
 NOTIFICATION_SECRET_TYPE = "orchestra.dev/notification"
+DUPLICATE_MACHINE_ID_REMEDY = (
+    "on each copy, run `rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup` and "
+    "reboot, which may change its address"
+)
 _NAMES_MAX = 4
 
 

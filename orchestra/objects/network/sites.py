@@ -4,6 +4,7 @@ A site is a group of machines that reach each other without NAT over a private n
 The mesh is the WireGuard network that connects the sites. `mesh_v1.proto` has its messages.
 """
 
+from collections.abc import Iterable
 from functools import cache
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
@@ -98,3 +99,11 @@ def parse_endpoint(text: str) -> str:
 def public_host(public_address: str) -> str:
     """Returns the IP address or DNS name in a text that `parse_endpoint` accepts. Raises: ValueError."""
     return parse_endpoint(public_address).rpartition(":")[0].strip("[]")
+
+
+def network_with(address: str, networks: Iterable[IPv4Network]) -> IPv4Network | None:
+    try:
+        ip = ip_address(address)
+    except ValueError:
+        return None
+    return max((each for each in networks if ip in each), key=lambda each: each.prefixlen, default=None)

@@ -81,6 +81,17 @@ def is_site_cut_off(node: core.Node) -> bool:
     return any(c.type == "Ready" and c.reason == SITE_CUT_OFF for c in node.status.conditions)
 
 
+def deletion_warning(node: core.Node) -> str:
+    """Returns the warning for a user who deletes this Node, or "" if the deletion needs none."""
+    if not is_site_cut_off(node):
+        return ""
+    return (
+        f"the site of node {node.metadata.name} is cut off, and deleting the Node ends the wait for it. If "
+        "the machine still runs, switch it off now: otherwise its at-most-one pods, such as those of "
+        "StatefulSets, will run twice."
+    )
+
+
 def has_too_old_agent(node: core.Node) -> bool:
     """Whether the node's agent runs, but the masters refuse its release."""
     return any(c.type == "Ready" and c.reason == AGENT_TOO_OLD for c in node.status.conditions)

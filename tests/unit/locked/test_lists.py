@@ -6,8 +6,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from orchestra.base.system.host_programs import RESTIC_VERSION
 from orchestra.features.backups.hosts.provider import locked_package
-from orchestra.features.backups.restic.locating import VERSION
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON
 from orchestra.locked import LIBRARIES_FILE, PYTHON_FILE, read_own, rows
 from orchestra.locked.conda import packages_for, python_version
@@ -33,7 +33,7 @@ def test_the_installed_libraries_are_the_locked_ones():
 
 def test_the_locked_restic_is_the_one_that_is_looked_for_and_tested():
     version = locked_package("x86_64", "glibc").file_name.split("-")[1]
-    assert (version.rpartition(".")[0], PINNED["restic"]) == (VERSION, f"restic =={version}")
+    assert (version.rpartition(".")[0], PINNED["restic"]) == (RESTIC_VERSION, f"restic =={version}")
     assert locked_package("x86_64", "musl") is locked_package("armv7l", "glibc") is None
 
 

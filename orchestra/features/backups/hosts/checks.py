@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from orchestra.features.backups.restic.locating import INSTALL_ADVICE, VERSION
+from orchestra.base.system.host_programs import RESTIC_VERSION
+from orchestra.features.backups.restic.locating import INSTALL_ADVICE
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import Finding
@@ -35,4 +36,6 @@ def restic_findings(
         consequence = "backups lack the volumes of this node"
     else:
         return
-    yield Finding(f"restic {VERSION} is not installed, so {consequence}", INSTALL_ADVICE, is_fatal=False)
+    yield Finding(
+        f"restic {RESTIC_VERSION} is not installed, so {consequence}", INSTALL_ADVICE, is_fatal=False
+    )

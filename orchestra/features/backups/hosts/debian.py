@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from orchestra.features.backups.restic.locating import BUNDLE_EXECUTABLE_PATH, BUNDLE_LINK
+from orchestra.base.system.host_programs import RESTIC_LINK
+from orchestra.features.backups.restic.locating import BUNDLE_EXECUTABLE_PATH
 from orchestra.hosts.debian.programs import DebianProgram
 
 # Runs the real program through the packed loader.
@@ -15,7 +16,7 @@ RESTIC: Final = DebianProgram(
     title="restic",
     package="restic",
     path_pattern=r"usr/bin/restic",
-    link=BUNDLE_LINK,
+    link=RESTIC_LINK,
     launcher_path=BUNDLE_EXECUTABLE_PATH,
     launcher=_LAUNCHER_SCRIPT,
     version_flag="version",

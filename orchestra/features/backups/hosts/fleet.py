@@ -4,8 +4,8 @@ The user's computer downloads it, so a host needs no internet access.
 """
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.host_programs import RESTIC_VERSION
 from orchestra.features.backups.hosts.debian import RESTIC
-from orchestra.features.backups.restic.locating import VERSION
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.operation import FleetOperation
@@ -63,5 +63,6 @@ async def ensure_restic(
             remote.show_note(
                 f"warning: it gets no restic, so backups will lack volumes: {error}\n"
                 "Run this again when this computer reaches that address, or a mirror in "
-                f"ORCHESTRA_CONDA_CHANNEL or ORCHESTRA_DEBIAN_MIRROR. Or copy restic {VERSION} to the host."
+                "ORCHESTRA_CONDA_CHANNEL or ORCHESTRA_DEBIAN_MIRROR. "
+                f"Or copy restic {RESTIC_VERSION} to the host."
             )

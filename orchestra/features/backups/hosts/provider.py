@@ -15,9 +15,10 @@ from typing import TypeVar
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.host_programs import RESTIC_LINK
 from orchestra.base.system.portability import cpu_architecture, local_libc
 from orchestra.features.backups.hosts.debian import RESTIC
-from orchestra.features.backups.restic.locating import BUNDLE_EXECUTABLE_PATH, BUNDLE_LINK, OWN_FOLDERS
+from orchestra.features.backups.restic.locating import BUNDLE_EXECUTABLE_PATH, OWN_FOLDERS
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.programs import PackedProgram, newest_program, unpack
 from orchestra.images.workspace import BuildWorkspace, open_workspace
@@ -55,13 +56,13 @@ async def locked_restic(package: CondaPackage, workspace: BuildWorkspace) -> Pac
 
     Raises: OrchestraError, OSError.
     """
-    name = f"{BUNDLE_LINK}-{package.sha256[:12]}"
+    name = f"{RESTIC_LINK}-{package.sha256[:12]}"
     archive = workspace.cache_path("programs", name) / "restic.tar.gz"
     if not archive.exists():
         folder = workspace.new_path()
         # A checkout and an installed node pass on their own, without a network.
         copies = next(
-            filter(Path.exists, (Path(own, BUNDLE_LINK, PACKAGES_FOLDER) for own in OWN_FOLDERS)), None
+            filter(Path.exists, (Path(own, RESTIC_LINK, PACKAGES_FOLDER) for own in OWN_FOLDERS)), None
         )
         try:
             await in_daemon_thread(partial(download, [package], folder, copies))

@@ -16,11 +16,10 @@ from orchestra.base.addresses import PEER_PORT, host_port
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.remote import RemoteHost
-from orchestra.hosts.services.layout import AGENT, MASTER
+from orchestra.hosts.services.layout import AGENT, MASTER, RESTORE_FOLDER
 
-# The first master's host keeps the backup in this folder until the restore has finished. So a restore is
+# The first master's host keeps the backup in RESTORE_FOLDER until the restore has finished. So a restore is
 # unfinished as long as _BACKUP_FILE exists.
-RESTORE_FOLDER: Final = "/var/lib/orchestra-restore"
 _BACKUP_FILE: Final = f"{RESTORE_FOLDER}/backup"
 # A symbolic link to the master's data directory, created if that directory is empty before the restore. If a
 # later run finds the link, and no master is installed, the directory holds only an interrupted restore.

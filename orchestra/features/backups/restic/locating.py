@@ -14,28 +14,25 @@ from collections.abc import Iterator
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.host_programs import FLEET_FOLDER, RESTIC_LINK, RESTIC_VERSION, SYSTEM_FOLDERS
 from orchestra.base.system.portability import cache_folder
-from orchestra.features.ingress.model.haproxy_program import FLEET_FOLDER, SYSTEM_FOLDERS
 
-# Without the patch number, which differs between conda-forge and Debian.
-VERSION: Final = "0.18"
-# Orchestra's own copy is at FOLDER/BUNDLE_LINK/BUNDLE_EXECUTABLE_PATH.
-BUNDLE_LINK: Final = "restic"
+# Orchestra's own copy is at FOLDER/RESTIC_LINK/BUNDLE_EXECUTABLE_PATH.
 BUNDLE_EXECUTABLE_PATH: Final = "bin/restic"
 # FOLDER is one of these, or the user's cache: a checkout's .venv, and where `install` and `fleet` put it.
 OWN_FOLDERS: Final = (sys.prefix, FLEET_FOLDER)
 # `orchestra doctor` recognizes the error of `require_restic` by these words.
 NO_RESTIC: Final = "has no restic"
 INSTALL_ADVICE: Final = (
-    f"run `orchestra fleet upgrade` from a computer with internet access, or copy restic {VERSION} from "
-    "https://restic.net to /usr/local/bin"
+    f"run `orchestra fleet upgrade` from a computer with internet access, or copy restic {RESTIC_VERSION} "
+    "from https://restic.net to /usr/local/bin"
 )
 _VERSION_SECONDS: Final = 60
 _DOWNLOAD_SECONDS: Final = 900
 
 
 def _programs() -> Iterator[str]:
-    own = (os.path.join(each, BUNDLE_LINK, "bin") for each in (*OWN_FOLDERS, cache_folder()))
+    own = (os.path.join(each, RESTIC_LINK, "bin") for each in (*OWN_FOLDERS, cache_folder()))
     folders = filter(os.path.isabs, (*own, *os.get_exec_path(), *SYSTEM_FOLDERS))
     return filter(None, (shutil.which("restic", path=folder) for folder in dict.fromkeys(folders)))
 
@@ -43,7 +40,7 @@ def _programs() -> Iterator[str]:
 def _has_tested_version(program: str) -> bool:
     try:
         status = os.stat(program)
-        return _version_of(program, status.st_ino, status.st_ctime_ns).startswith(f"{VERSION}.")
+        return _version_of(program, status.st_ino, status.st_ctime_ns).startswith(f"{RESTIC_VERSION}.")
     except (OSError, subprocess.SubprocessError):
         return False
 
@@ -66,10 +63,12 @@ def require_restic(machine: str) -> str:
     """Like `find_restic`, but downloads a missing one. Raises: OrchestraError, which names `machine`."""
     if program := find_restic():
         return program
-    why = _download(os.path.join(cache_folder(), BUNDLE_LINK))
+    why = _download(os.path.join(cache_folder(), RESTIC_LINK))
     if program := find_restic():
         return program
-    raise OrchestraError(f"{machine} {NO_RESTIC} {VERSION}, and cannot download it ({why}): {INSTALL_ADVICE}")
+    raise OrchestraError(
+        f"{machine} {NO_RESTIC} {RESTIC_VERSION}, and cannot download it ({why}): {INSTALL_ADVICE}"
+    )
 
 
 def _download(folder: str) -> str:

@@ -20,6 +20,7 @@ from orchestra.features.diagnosis.commands.doctor_cluster import SEE_TRACEBACK, 
 from orchestra.features.diagnosis.model.checks import Checks
 from orchestra.features.diagnosis.model.failed_checks import FAILED_CHECK, failed_check_findings
 from orchestra.features.drbd.hosts import mirror_findings
+from orchestra.features.ingress.hosts.checks import route_findings
 from orchestra.features.mesh.commands.printing import one_per_pair, paths_table
 from orchestra.features.mesh.hosts.checks import implementation_findings, mesh_firewall_findings
 from orchestra.features.mesh.model.status import PathData
@@ -34,7 +35,6 @@ from orchestra.hosts.doctor.local_machine import (
     local_purpose,
     namespace_findings,
     rootless_findings,
-    route_findings,
 )
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import MASTER, ROLES

@@ -37,6 +37,7 @@ from orchestra.features.diagnosis.model.volumes import (
     volume_findings,
 )
 from orchestra.features.ingress.commands.waiting import why_unreached
+from orchestra.features.ingress.hosts.checks import proxy_findings, unreachable_port_findings
 from orchestra.features.ingress.model.exposing import addresses_of, port_of
 from orchestra.features.mesh.model.findings import doctor_findings
 from orchestra.features.mesh.model.status import MemberData, mesh_data
@@ -318,14 +319,14 @@ class ClusterChecks:
         ingresses = [each for each in (await client.list(INGRESS)).items if class_of(each) in own_classes]
         self.has_routes = bool(ingresses)
         events = await client.list(EVENT, fields="involvedObject.kind=Node")
-        self.findings += edge.proxy_findings(nodes, events.items)
+        self.findings += proxy_findings(nodes, events.items)
         # This machine tries to connect to the proxy's HTTP and HTTPS ports, at the first address in the
         # status of any Ingress that has one. Each attempt gives the reason why it failed, or "".
         if published := next(filter(addresses_of, ingresses), None):
             address = addresses_of(published)[0]
             ports = [port_of(published, has_tls=each) for each in (False, True)]
             failures = await asyncio.gather(*(why_unreached(address, port) for port in ports))
-            self.findings += edge.unreachable_port_findings(dict(zip(ports, failures, strict=True)))
+            self.findings += unreachable_port_findings(dict(zip(ports, failures, strict=True)))
 
     async def _fetch_version(self, member: api.ClusterMember) -> tuple[str, str] | None:
         """Returns a master's name and Orchestra version, or None if the master does not answer."""

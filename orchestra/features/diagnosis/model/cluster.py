@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.versions import UPGRADE_ADVICE
 from orchestra.features.diagnosis.model.paths import path_findings, send_only_nodes
-from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.objects.findings.finding import DUPLICATE_MACHINE_ID_REMEDY, Finding, abbreviate_names
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
@@ -24,10 +24,6 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
 # The remedy for machines that were cloned from one disk image, and so share a machine id.
-DUPLICATE_MACHINE_ID_REMEDY: Final = (
-    "on each copy, run `rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup` and "
-    "reboot, which may change its address"
-)
 DISK_WARNING_PERCENT: Final = 90
 _RUN_DOCTOR_THERE: Final = "run `orchestra doctor` as root there"
 # Maps a node condition's type and faulty status to what it means and its remedy.
@@ -178,17 +174,6 @@ def _cut_off_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         )
         problem = f"site {site} is cut off, and keeps its pods for now: {_nodes_are(names)} not connected"
         yield Finding(problem, remedy, is_fatal=False, is_quiet=True)
-
-
-def deletion_warning(node: core.Node) -> str:
-    """Returns the warning for a user who deletes this Node, or "" if the deletion needs none."""
-    if not is_site_cut_off(node):
-        return ""
-    return (
-        f"the site of node {node.metadata.name} is cut off, and deleting the Node ends the wait for it. If "
-        "the machine still runs, switch it off now: otherwise its at-most-one pods, such as those of "
-        "StatefulSets, will run twice."
-    )
 
 
 def _is_ready(node: core.Node) -> bool:

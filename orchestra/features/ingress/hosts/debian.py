@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from orchestra.features.ingress.model.haproxy_program import BUNDLE_EXECUTABLE_PATH, BUNDLE_LINK
+from orchestra.base.system.host_programs import HAPROXY_EXECUTABLE_PATH, HAPROXY_LINK
 from orchestra.hosts.debian.programs import DebianProgram
 
-# The executable of a packed HAProxy, stored at BUNDLE_EXECUTABLE_PATH. It runs the real program through the
+# The executable of a packed HAProxy, stored at HAPROXY_EXECUTABLE_PATH. It runs the real program through the
 # packed loader. At a reload, HAProxy's main process executes its argv[0], this script, and so becomes a shell
 # whose children are the running workers. The script therefore uses only shell builtins: while waiting for a
 # subprocess, the shell could also reap a worker, and HAProxy would never learn that the worker has exited.
@@ -21,8 +21,8 @@ HAPROXY: Final = DebianProgram(
     title="HAProxy",
     package="haproxy",
     path_pattern=r"usr/sbin/haproxy",
-    link=BUNDLE_LINK,
-    launcher_path=BUNDLE_EXECUTABLE_PATH,
+    link=HAPROXY_LINK,
+    launcher_path=HAPROXY_EXECUTABLE_PATH,
     launcher=_LAUNCHER_SCRIPT,
     version_flag="-v",
     megabytes=20,

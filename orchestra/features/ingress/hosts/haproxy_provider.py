@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.host_programs import HAPROXY_LINK
 from orchestra.base.system.portability import cpu_architecture
 from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.features.ingress.model.haproxy_program import (
-    BUNDLE_LINK,
     NoHAProxy,
     download_folder,
     find_haproxy,
@@ -105,7 +105,7 @@ class HAProxyProvider:
         return True
 
     async def _install(self) -> None:
-        """Unpacks the newest HAProxy into the cache, points BUNDLE_LINK at it, and removes unused ones."""
+        """Unpacks the newest HAProxy into the cache, points HAPROXY_LINK at it, and removes unused ones."""
         from orchestra.features.ingress.hosts.debian import HAPROXY
         from orchestra.hosts.debian.archive import DebianArchive
         from orchestra.hosts.debian.programs import newest_program, unpack
@@ -127,7 +127,7 @@ class HAProxyProvider:
                     folder.chmod(0o755)
                 link = workspace.new_path()
                 link.symlink_to(packed.name)
-                link.replace(folder / BUNDLE_LINK)
+                link.replace(folder / HAPROXY_LINK)
                 for old in folder.glob(f"{HAPROXY.link}-*"):
                     if old.name != packed.name and not _is_in_use(old.name):
                         # Moving it into the temporary folder deletes it at the end of the `with` block.

@@ -14,20 +14,18 @@ from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.host_programs import (
+    FLEET_FOLDER,
+    HAPROXY_EXECUTABLE_PATH,
+    HAPROXY_LINK,
+    SYSTEM_FOLDERS,
+)
 from orchestra.base.system.portability import cache_folder
 
 # The versions with which tests/integration/features/ingress/haproxy has passed, oldest first.
 # docs/development/testing.md says how to try another one.
 TESTED_VERSIONS: Final = ((2, 4), (2, 6), (3, 0), (3, 2), (3, 4))
 VERSION_MIN: Final = TESTED_VERSIONS[0]
-# A bundled HAProxy is at FOLDER/BUNDLE_LINK/BUNDLE_EXECUTABLE_PATH, where BUNDLE_LINK is a symbolic link to
-# the current bundle, and FOLDER is FLEET_FOLDER or `download_folder()`.
-BUNDLE_LINK: Final = "haproxy"
-BUNDLE_EXECUTABLE_PATH: Final = "bin/haproxy"
-# Where `orchestra fleet` installs Orchestra on a host.
-FLEET_FOLDER: Final = "/opt/orchestra"
-# Distributions put HAProxy into an sbin folder, which is not in an ordinary user's PATH.
-SYSTEM_FOLDERS: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
 INSTALL_COMMANDS: Final = {
     "apt-get": "apt-get install haproxy",
     "dnf": "dnf install haproxy",
@@ -142,7 +140,7 @@ def _candidates() -> list[tuple[str, str]]:
 
 
 def _bundled_in(folder: str) -> tuple[str, str]:
-    return os.path.join(folder, BUNDLE_LINK, BUNDLE_EXECUTABLE_PATH), folder
+    return os.path.join(folder, HAPROXY_LINK, HAPROXY_EXECUTABLE_PATH), folder
 
 
 def _version_report(program: str) -> str:

@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from orchestra.features.mesh.model.wireguard_program import BUNDLE_EXECUTABLE_PATH, BUNDLE_LINK
+from orchestra.base.system.host_programs import WIREGUARD_LINK
+from orchestra.features.mesh.model.wireguard_program import BUNDLE_EXECUTABLE_PATH
 from orchestra.hosts.debian.programs import DebianProgram
 
 # Runs the real program through the packed loader. To become a daemon, wireguard-go would execute
@@ -26,7 +27,7 @@ WIREGUARD_GO: Final = DebianProgram(
     package="wireguard-go",
     # The program's name differs between Debian's releases.
     path_pattern=r"usr/bin/wireguard(-go)?",
-    link=BUNDLE_LINK,
+    link=WIREGUARD_LINK,
     launcher_path=BUNDLE_EXECUTABLE_PATH,
     launcher=_LAUNCHER_SCRIPT,
     version_flag="--version",

@@ -8,7 +8,7 @@ from other sites. Every mesh needs one.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from ipaddress import IPv4Network, ip_address
+from ipaddress import IPv4Network
 from itertools import combinations
 from typing import Final, NamedTuple
 
@@ -19,7 +19,7 @@ from orchestra.hosts.doctor.purpose import WIREGUARD_PORT, MachinePurpose, RoleP
 from orchestra.hosts.fleet.plans import Place
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import Finding, abbreviate_names
-from orchestra.objects.network.sites import is_dns_name, is_public, parse_endpoint, public_host
+from orchestra.objects.network.sites import is_dns_name, is_public, network_with, parse_endpoint, public_host
 
 # How many LANs test each public address, and how many private LANs are tested by all others. This keeps the
 # number of probes linear in the number of hosts.
@@ -78,14 +78,6 @@ class Probe(NamedTuple):
 
 # For each probe that was sent: the source address that the target has seen, or "" if it has not answered.
 Answers = Mapping[Probe, str]
-
-
-def network_with(address: str, networks: Iterable[IPv4Network]) -> IPv4Network | None:
-    try:
-        ip = ip_address(address)
-    except ValueError:
-        return None
-    return max((each for each in networks if ip in each), key=lambda each: each.prefixlen, default=None)
 
 
 def node_address(facts: MachineFacts, masters: Iterable[MachineFacts]) -> str:

@@ -7,15 +7,16 @@ import os
 import shutil
 from typing import Final
 
-from orchestra.features.ingress.model.haproxy_program import FLEET_FOLDER, SYSTEM_FOLDERS
+from orchestra.base.system.host_programs import (
+    FLEET_FOLDER,
+    SYSTEM_FOLDERS,
+    WIREGUARD_GO_NAMES,
+    WIREGUARD_LINK,
+)
 
-# Debian 12 and the project itself use the first name. Some Debian and Ubuntu releases use the second.
-PROGRAM_NAMES: Final = ("wireguard-go", "wireguard")
-# The copy that `orchestra fleet` installs is at FLEET_FOLDER/BUNDLE_LINK/BUNDLE_EXECUTABLE_PATH, where
-# BUNDLE_LINK is a symbolic link to the current bundle.
-BUNDLE_LINK: Final = "wireguard"
 BUNDLE_EXECUTABLE_PATH: Final = "bin/wireguard-go"
-FLEET_PROGRAM: Final = f"{FLEET_FOLDER}/{BUNDLE_LINK}/{BUNDLE_EXECUTABLE_PATH}"
+# The copy that `orchestra fleet` installs.
+FLEET_PROGRAM: Final = f"{FLEET_FOLDER}/{WIREGUARD_LINK}/{BUNDLE_EXECUTABLE_PATH}"
 
 
 def find_wireguard_go() -> str:
@@ -25,5 +26,5 @@ def find_wireguard_go() -> str:
     process, so a caller may retry often: the program can be installed while an agent runs.
     """
     folders = [folder for folder in (*os.get_exec_path(), *SYSTEM_FOLDERS) if os.path.isabs(folder)]
-    installed = [os.path.join(folder, name) for name in PROGRAM_NAMES for folder in folders]
+    installed = [os.path.join(folder, name) for name in WIREGUARD_GO_NAMES for folder in folders]
     return next((path for path in (*installed, FLEET_PROGRAM) if shutil.which(path)), "")

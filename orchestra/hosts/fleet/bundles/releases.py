@@ -22,10 +22,13 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.restic.locating import BUNDLE_LINK as RESTIC_LINK
-from orchestra.features.ingress.model.haproxy_program import BUNDLE_EXECUTABLE_PATH as HAPROXY
-from orchestra.features.ingress.model.haproxy_program import BUNDLE_LINK, SYSTEM_FOLDERS
-from orchestra.features.mesh.model.wireguard_program import BUNDLE_LINK as WIREGUARD_LINK
+from orchestra.base.system.host_programs import (
+    HAPROXY_EXECUTABLE_PATH,
+    HAPROXY_LINK,
+    RESTIC_LINK,
+    SYSTEM_FOLDERS,
+    WIREGUARD_LINK,
+)
 from orchestra.hosts.debian.programs import DebianProgram
 from orchestra.hosts.fleet.bundles import python_copy
 from orchestra.hosts.fleet.bundles.archives import BundlePart, short_hash
@@ -48,7 +51,8 @@ _SCRIPT_SECONDS: Final = 1200.0
 # Every script below runs after this prelude of variables and functions.
 _PRELUDE: Final = (
     f"""set -eu
-root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={BUNDLE_LINK} haproxy_program={HAPROXY}
+root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={HAPROXY_LINK}
+haproxy_program={HAPROXY_EXECUTABLE_PATH}
 wireguard={WIREGUARD_LINK} restic={RESTIC_LINK} command_for_sudo=/usr/bin/orchestra
 authority_files='{" ".join(AUTHORITY_FILES)}'
 """

@@ -8,11 +8,11 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.hosts.restoring import RESTORE_FOLDER
 from orchestra.features.compose.hosts import DataObject, read_data_objects
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
 from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.services.layout import RESTORE_FOLDER
 from orchestra.objects.kinds import CONFIG_MAP, PERSISTENT_VOLUME
 from orchestra.objects.volumes import is_marked_for_erasure
 from orchestra.objects.volumes.folder_records import RECORDS, read_records

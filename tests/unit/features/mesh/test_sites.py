@@ -9,7 +9,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.daemons.master_question import is_on_own_lan
 from orchestra.features.mesh.hosts import topology
 from orchestra.features.mesh.hosts.checks import implementation_findings, mesh_firewall_findings
-from orchestra.features.mesh.hosts.new_masters import is_beside_a_master, masters_at_other_sites
+from orchestra.features.mesh.hosts.new_masters import masters_at_other_sites
 from orchestra.features.mesh.hosts.status import pair_that_needs, path_problems
 from orchestra.features.mesh.hosts.topology import SurveyedHost
 from orchestra.features.mesh.model import invitations
@@ -22,6 +22,7 @@ from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import Installation, Place
 from orchestra.hosts.fleet.recognizing import with_installed_settings
 from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.install.plan import is_beside_a_master
 from orchestra.objects.network.sites import is_public
 from orchestra.pb import mesh_v1_pb2 as mesh
 

@@ -1,5 +1,6 @@
 """What the doctor says of routes and network policies."""
 
+from orchestra.features.ingress.hosts.checks import proxy_findings
 from orchestra.hosts.doctor import edge
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import find_dropping_chains, kubelet_port_findings
@@ -61,7 +62,7 @@ def test_only_a_fault_of_a_proxy_that_lasts_is_reported():
         event(1, "gone", "ProxyFailed"),
     ]
     events += [event(2, name, "ProxyFailed") for name in "bc"]
-    assert problems(edge.proxy_findings([node(name) for name in "abc"], events)) == ["b fails (and c too)"]
+    assert problems(proxy_findings([node(name) for name in "abc"], events)) == ["b fails (and c too)"]
 
 
 def test_nodes_that_cannot_enforce_policies():

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
+from orchestra.features.ingress.hosts.checks import haproxy_version_findings
 from orchestra.features.ingress.model import haproxy_program
-from orchestra.hosts.doctor.edge import haproxy_version_findings
 
 
 def add_program(folder: Path, version: str) -> None:
