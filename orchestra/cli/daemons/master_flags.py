@@ -10,13 +10,12 @@ from typing import Any
 
 from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import UsageError
-from orchestra.cli.daemons import address_flags, network_flags, oidc_flags, security_flags
+from orchestra.cli.daemons import acme_flags, address_flags, network_flags, oidc_flags, security_flags
 from orchestra.cli.daemons.etcd_flags import FLAGS as ETCD_FLAGS
 from orchestra.cli.daemons.etcd_flags import etcd_settings
 from orchestra.cli.daemons.flag_sources import CONFIG
 from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE, Flag
 from orchestra.features.backups.commands import backup_flags
-from orchestra.features.ingress.commands import acme_flags
 from orchestra.features.maintenance.commands import maintenance_flags
 from orchestra.master.settings import (
     HISTORY_SECONDS,

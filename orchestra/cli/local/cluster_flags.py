@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.daemons import network_flags
+from orchestra.cli.daemons import acme_flags, network_flags
 from orchestra.cli.flags import (
     IMAGES,
     INSECURE,
@@ -24,7 +24,6 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.session import Session
 from orchestra.client.context_writing import write_file
-from orchestra.features.ingress.commands import acme_flags
 from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.hosts.local.records import FLAGS_FILE
 

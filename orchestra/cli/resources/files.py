@@ -53,7 +53,7 @@ class ComposeFileGiven(UsageError):
 
 
 def _reject_compose_file(name: str, data: bytes) -> None:
-    from orchestra.features.compose.detection import is_compose
+    from orchestra.objects.syntax.compose_files import is_compose
 
     if is_compose(data):
         raise ComposeFileGiven(name, data)

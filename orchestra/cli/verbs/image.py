@@ -109,7 +109,7 @@ def _print_images(
 async def _list_images(session: Session) -> int:
     session.reject_arguments()
     if _targets_registry(session):
-        from orchestra.features.registry.commands.masters_images import list_tags
+        from orchestra.cli.masters_images import list_tags
 
         tags = await list_tags(session)
         rows = [[each.name, _digest_text(session, each.digest), size_text(each.size_bytes)] for each in tags]
@@ -181,7 +181,7 @@ async def _remove_images(session: Session) -> int:
     references = _parse_references(session)
     failures = []
     if _targets_registry(session):
-        from orchestra.features.registry.commands.masters_images import remove_all
+        from orchestra.cli.masters_images import remove_all
 
         return _raise_failures(await remove_all(session, references))
     for reference in references:

@@ -17,10 +17,10 @@ pycomposefile turn one file into objects. We also need Docker's merging of sever
 every value for the messages of the conversion. `scripts/compose-compare` compares this loader with Docker's.
 """
 
-from orchestra.features.compose.detection import is_compose
 from orchestra.features.compose.loading.context import Limits
 from orchestra.features.compose.loading.loader import PASTED_TEXT_LIMITS, load_project
 from orchestra.features.compose.loading.readers import DiskReader, MemoryReader, Reader
+from orchestra.objects.syntax.compose_files import is_compose
 
 __all__ = [
     "PASTED_TEXT_LIMITS",

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import Forbidden, OrchestraError, Unavailable, UsageError
+from orchestra.cli.masters_images import masters_registry
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.features.registry.building import transfers
@@ -19,7 +20,6 @@ from orchestra.features.registry.building.build import NO_BUILDER, Recipe
 from orchestra.features.registry.building.dockerfiles import dockerfile_in
 from orchestra.features.registry.building.nodes import TargetCluster, TargetNode, platforms_for
 from orchestra.features.registry.commands.building_flags import BUILDER, registries_file
-from orchestra.features.registry.commands.masters_images import masters_registry
 from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import labels

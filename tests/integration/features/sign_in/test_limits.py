@@ -8,9 +8,9 @@ import pytest
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import TooManyRequests, Unauthorized, Unavailable
+from orchestra.cli.masters_images import masters_registry
 from orchestra.client import Credentials
 from orchestra.client.logins import Login, save_login
-from orchestra.features.registry.commands.masters_images import masters_registry
 from orchestra.features.sign_in.api import service as sign_in
 from orchestra.features.sign_in.control import flows
 from orchestra.objects.kinds import CONFIG_MAP

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.features.ingress.commands.acme_flags import (
+from orchestra.cli.daemons.acme_flags import (
     FLAGS,
     LETS_ENCRYPT,
     acme_settings,

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from orchestra.base.errors import ApiError
 from orchestra.cli.local.progress import ProgressPrinter
+from orchestra.cli.masters_images import masters_registry
 from orchestra.cli.session import Session
 from orchestra.features.compose.commands.builds import stored_name
 from orchestra.features.compose.commands.projects import DeployedProject
@@ -12,7 +13,6 @@ from orchestra.features.compose.conversion import containers_of
 from orchestra.features.compose.conversion.builds import image_name
 from orchestra.features.compose.conversion.labels import dns_name
 from orchestra.features.compose.project import Project
-from orchestra.features.registry.commands.masters_images import masters_registry
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.references import parse_reference
 from orchestra.objects.generic.templates import template_of
