@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.features.backups.control.settings import BackupSettings
-from orchestra.features.ingress.model.https import AcmeSettings
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.objects.pods.fencing import SITE_CUT_TIMEOUT_MS
 from orchestra.security.access.filters.audit import AuditSettings
 from orchestra.security.auth.limits import CallerLimits
 from orchestra.security.auth.tokens import JoinString
+from orchestra.security.pki.acme_settings import AcmeSettings
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 if TYPE_CHECKING:

@@ -23,7 +23,9 @@ from typing import Any
 
 import yaml
 
-from orchestra.features.compose.conversion import Level, Target, convert
+from orchestra.features.compose.conversion.converter import convert
+from orchestra.features.compose.conversion.result import Level
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.disk_files import DiskFiles
 from orchestra.features.compose.loading import DiskReader, load_project
 from orchestra.features.compose.project import ComposeError, Project

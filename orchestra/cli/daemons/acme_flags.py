@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
-from orchestra.features.ingress.model.https import AcmeSettings
+from orchestra.security.pki.acme_settings import AcmeSettings
 
 LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
 _ENV_VAR: Final = "ORCHESTRA_ACME_DIRECTORY"

@@ -18,11 +18,11 @@ from orchestra.client.contexts import load_config
 from orchestra.client.credentials import DEFAULT_SERVER
 from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.features.dashboard.commands.relay import sign_in_link
-from orchestra.features.ingress.model.exposing import guessed_scheme
 from orchestra.features.published_ports.commands import port_lines
 from orchestra.hosts.local.readiness import serving_nodes
 from orchestra.hosts.local.records import ClusterRecord
 from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject
+from orchestra.objects.network.http_routes import guessed_scheme
 from orchestra.objects.network.published_ports import ports_condition, publishes_ports
 from orchestra.objects.pods.static_pods import PROXY, RELAY
 from orchestra.pb import core

@@ -10,7 +10,7 @@ from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIE
 from orchestra.cli.resources import from_flags
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
-from orchestra.features.ingress.model.exposing import paths_of
+from orchestra.objects.network.http_routes import paths_of
 from orchestra.pb import networking
 
 _RULE_SYNTAX: Final = "host/path=svcname:svcport[,tls[=secret]]"

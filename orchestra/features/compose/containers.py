@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final, Literal, NamedTuple
 
-from orchestra.features.compose.conversion import containers_of
+from orchestra.features.compose.conversion.labels import containers_of
 from orchestra.features.compose.networks.pods import replica_position
 from orchestra.objects.pods import readiness
 from orchestra.objects.pods.lifecycle import states

@@ -7,7 +7,7 @@ import os
 from itertools import islice
 
 from orchestra.base.system.portability import IS_LINUX
-from orchestra.features.compose.conversion import FileInfo
+from orchestra.features.compose.conversion.target import FileInfo
 
 
 class DiskFiles:

@@ -8,8 +8,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.features.compose.containers import ONE_OFF_LABEL, ServiceContainer, list_containers
-from orchestra.features.compose.conversion import PROJECT_LABEL, SERVICE_LABEL, containers_of
-from orchestra.features.compose.conversion.labels import CONTAINERS
+from orchestra.features.compose.conversion.labels import (
+    CONTAINERS,
+    PROJECT_LABEL,
+    SERVICE_LABEL,
+    containers_of,
+)
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject

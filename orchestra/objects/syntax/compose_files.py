@@ -1,7 +1,4 @@
-"""Tells Compose files from Kubernetes manifests, for commands such as `apply -f` that take both.
-
-It is outside `loading` so that applying a manifest does not import the loader.
-"""
+"""Tells Compose files from Kubernetes manifests, for commands such as `apply -f` that take both."""
 
 import re
 from collections.abc import Iterator

@@ -1,8 +1,9 @@
 """Fuzz targets for the loader of Compose files. Any exception other than ComposeError is a bug."""
 
-from orchestra.features.compose.loading import PASTED_TEXT_LIMITS, MemoryReader, is_compose, load_project
+from orchestra.features.compose.loading import PASTED_TEXT_LIMITS, MemoryReader, load_project
 from orchestra.features.compose.project import ComposeError
 from orchestra.features.compose.rendering import render_json, render_yaml
+from orchestra.objects.syntax.compose_files import is_compose
 from tests.unit.features.compose.loading.projects import EVERY_KEY, PROJECTS
 
 _SEPARATOR = b"\0"

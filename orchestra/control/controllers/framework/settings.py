@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
-from orchestra.features.ingress.model.https import AcmeSettings
 from orchestra.objects.pods.fencing import LEASE_MS, SITE_CUT_TIMEOUT_MS
+from orchestra.security.pki.acme_settings import AcmeSettings
 
 # If only an agent's master has failed, this is enough time for the agent to reconnect.
 _GRACE_MS = 400

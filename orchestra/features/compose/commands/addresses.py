@@ -5,7 +5,8 @@ from collections.abc import Collection
 from typing import Final
 
 from orchestra.features.compose.commands.projects import DeployedProject
-from orchestra.features.compose.conversion import SERVICE_LABEL, Target
+from orchestra.features.compose.conversion.labels import SERVICE_LABEL
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.ingress.model import exposing, https
 from orchestra.features.published_ports.commands import port_lines
 from orchestra.objects.kinds import INGRESS, SERVICE

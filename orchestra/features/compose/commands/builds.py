@@ -17,7 +17,8 @@ from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
 from orchestra.client import Client
 from orchestra.features.compose.commands.build_options import builder_options
-from orchestra.features.compose.conversion import ImageBuild, label_value, plan_builds
+from orchestra.features.compose.conversion.builds import ImageBuild, plan_builds
+from orchestra.features.compose.conversion.labels import label_value
 from orchestra.features.compose.project import Project
 from orchestra.features.registry.building.build import NO_BUILDER
 from orchestra.features.registry.building.dockerfiles import (

@@ -9,8 +9,9 @@ from orchestra.cli.session import Session
 from orchestra.cli.standard_output import make_private
 from orchestra.client.context_writing import write_file
 from orchestra.features.compose.commands.projects import namespace_for, read_project
-from orchestra.features.compose.conversion import Target, convert
 from orchestra.features.compose.conversion.builds import image_name
+from orchestra.features.compose.conversion.converter import convert
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.disk_files import DiskFiles
 from orchestra.features.compose.project import Project
 from orchestra.features.compose.rendering import render_json, render_yaml

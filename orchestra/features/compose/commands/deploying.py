@@ -31,19 +31,14 @@ from orchestra.features.compose.commands.projects import DeployedProject, Worklo
 from orchestra.features.compose.commands.startup import dependencies_of
 from orchestra.features.compose.commands.workloads import apply_object
 from orchestra.features.compose.containers import list_containers
-from orchestra.features.compose.conversion import (
-    SERVICE_LABEL,
-    Conversion,
-    Level,
-    Note,
-    Target,
-    UpdatePlan,
-    convert,
-    plan_update,
-)
 from orchestra.features.compose.conversion.context import object_key
+from orchestra.features.compose.conversion.converter import convert
 from orchestra.features.compose.conversion.extension import EXTENSION
+from orchestra.features.compose.conversion.labels import SERVICE_LABEL
+from orchestra.features.compose.conversion.plans import UpdatePlan, plan_update
+from orchestra.features.compose.conversion.result import Conversion, Level, Note
 from orchestra.features.compose.conversion.stopping import STOPPED
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.project import Project
 from orchestra.features.compose.project_files import namespace_record, origin_of
 from orchestra.features.compose.requests import annotation_patch

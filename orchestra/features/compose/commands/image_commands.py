@@ -16,8 +16,7 @@ from orchestra.features.compose.commands.projects import (
     read_with_selection,
     with_dependencies,
 )
-from orchestra.features.compose.conversion import ImageBuild, plan_builds
-from orchestra.features.compose.conversion.builds import image_name
+from orchestra.features.compose.conversion.builds import ImageBuild, image_name, plan_builds
 
 
 async def run_pull(session: Session) -> int:

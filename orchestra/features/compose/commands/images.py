@@ -11,10 +11,10 @@ from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
 from orchestra.features.compose.commands.node_images import NodeImages, PullFailure, digest_of
 from orchestra.features.compose.commands.projects import DeployedProject, progress_of
-from orchestra.features.compose.conversion import ImageBuild, ImageFacts, Target, plan_builds
-from orchestra.features.compose.conversion.builds import choose_image, image_name
+from orchestra.features.compose.conversion.builds import ImageBuild, choose_image, image_name, plan_builds
 from orchestra.features.compose.conversion.context import Context
 from orchestra.features.compose.conversion.data.pinning import pin_images
+from orchestra.features.compose.conversion.target import ImageFacts, Target
 from orchestra.features.compose.project import Project
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference

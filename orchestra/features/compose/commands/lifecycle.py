@@ -20,14 +20,8 @@ from orchestra.features.compose.commands.projects import (
     services_of,
 )
 from orchestra.features.compose.containers import list_containers
-from orchestra.features.compose.conversion import (
-    PROJECT_LABEL,
-    SERVICE_LABEL,
-    DownPlan,
-    label_value,
-    plan_down,
-)
-from orchestra.features.compose.conversion.labels import DATA_LABEL
+from orchestra.features.compose.conversion.labels import DATA_LABEL, PROJECT_LABEL, SERVICE_LABEL, label_value
+from orchestra.features.compose.conversion.plans import DownPlan, plan_down
 from orchestra.features.compose.project import Project
 from orchestra.features.compose.requests import annotation_patch, is_predecessor
 from orchestra.objects.kinds import ApiObject

@@ -20,7 +20,7 @@ from orchestra.features.compose.commands.projects import (
     template_containers,
 )
 from orchestra.features.compose.containers import ServiceContainer, list_containers
-from orchestra.features.compose.conversion import PROJECT_LABEL, SERVICE_LABEL, containers_of
+from orchestra.features.compose.conversion.labels import PROJECT_LABEL, SERVICE_LABEL, containers_of
 from orchestra.features.compose.networks.pods import RUN_LABEL
 from orchestra.objects.kinds import POD, SERVICE
 from orchestra.objects.network import published_ports

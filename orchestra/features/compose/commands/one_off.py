@@ -22,8 +22,9 @@ from orchestra.features.compose.commands.projects import (
 )
 from orchestra.features.compose.commands.running.pod import run_one_off
 from orchestra.features.compose.commands.up import apply_with_progress, image_policy
-from orchestra.features.compose.conversion import Level, convert
+from orchestra.features.compose.conversion.converter import convert
 from orchestra.features.compose.conversion.labels import dns_name
+from orchestra.features.compose.conversion.result import Level
 from orchestra.features.compose.loading.paths import Paths
 from orchestra.features.compose.one_off.objects import OneOff, folders_in_claims, plan_one_off
 from orchestra.features.compose.one_off.overrides import Overrides, added_notes, with_overrides

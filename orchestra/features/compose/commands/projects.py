@@ -17,7 +17,12 @@ from orchestra.base.errors import OrchestraError, Reported
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
 from orchestra.features.compose.containers import ServiceContainer, list_containers
-from orchestra.features.compose.conversion import PROJECT_LABEL, containers_of, label_value, namespace_of
+from orchestra.features.compose.conversion.labels import (
+    PROJECT_LABEL,
+    containers_of,
+    label_value,
+    namespace_of,
+)
 from orchestra.features.compose.conversion.stopping import STOPPED
 from orchestra.features.compose.loading import DiskReader, load_project
 from orchestra.features.compose.project import ComposeError, Project

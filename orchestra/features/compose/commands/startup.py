@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from orchestra.features.compose.commands.projects import Workload, services_of
 from orchestra.features.compose.commands.workloads import is_current, is_finished, is_unobserved, wanted_pods
 from orchestra.features.compose.containers import ServiceContainer, list_containers
-from orchestra.features.compose.conversion import SERVICE_LABEL
+from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.objects.findings.missing_data import BACKUP_UNKNOWN, WAITS
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.network import published_ports

@@ -25,7 +25,7 @@ from orchestra.features.compose.commands.startup import (
     observe_ports,
 )
 from orchestra.features.compose.containers import ServiceContainer
-from orchestra.features.compose.conversion import SERVICE_LABEL
+from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.objects.kinds import EVENT, POD, SERVICE
 from orchestra.objects.pods import start_order
 from orchestra.objects.printers.ages import time_ns

@@ -14,7 +14,7 @@ from orchestra.base.errors import Forbidden, NotFound, OrchestraError, Precondit
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.features.compose.commands.control.watching import pods_when
 from orchestra.features.compose.commands.projects import DeployedProject, Workload
-from orchestra.features.compose.conversion import SERVICE_LABEL
+from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.features.compose.conversion.stopping import resume_patch
 from orchestra.features.compose.requests import JOB_LABELS
 from orchestra.objects.findings import deleted_claims

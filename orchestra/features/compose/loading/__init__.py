@@ -20,7 +20,6 @@ every value for the messages of the conversion. `scripts/compose-compare` compar
 from orchestra.features.compose.loading.context import Limits
 from orchestra.features.compose.loading.loader import PASTED_TEXT_LIMITS, load_project
 from orchestra.features.compose.loading.readers import DiskReader, MemoryReader, Reader
-from orchestra.objects.syntax.compose_files import is_compose
 
 __all__ = [
     "PASTED_TEXT_LIMITS",
@@ -28,6 +27,5 @@ __all__ = [
     "Limits",
     "MemoryReader",
     "Reader",
-    "is_compose",
     "load_project",
 ]

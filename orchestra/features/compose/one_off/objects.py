@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from orchestra.features.compose.containers import ONE_OFF_LABEL
-from orchestra.features.compose.conversion import SERVICE_LABEL, Conversion
 from orchestra.features.compose.conversion.container.substituted import literal
 from orchestra.features.compose.conversion.context import object_key
-from orchestra.features.compose.conversion.labels import DATA_LABEL
+from orchestra.features.compose.conversion.labels import DATA_LABEL, SERVICE_LABEL
+from orchestra.features.compose.conversion.result import Conversion
 from orchestra.features.compose.networks.names import format_names, is_name_service, names_in
 from orchestra.features.compose.networks.pods import RUN_LABEL
 from orchestra.features.compose.one_off.overrides import Overrides

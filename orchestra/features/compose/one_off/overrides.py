@@ -5,8 +5,8 @@ from copy import deepcopy
 from dataclasses import replace
 from typing import Final, NamedTuple, cast
 
-from orchestra.features.compose.conversion import Conversion, Note
 from orchestra.features.compose.conversion.extension import EXTENSION
+from orchestra.features.compose.conversion.result import Conversion, Note
 from orchestra.features.compose.loading.mounts import parse_mount
 from orchestra.features.compose.loading.paths import Paths
 from orchestra.features.compose.loading.ports import parse_port

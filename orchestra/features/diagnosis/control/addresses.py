@@ -9,8 +9,9 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from orchestra.base.addresses import host_port, is_loopback
-from orchestra.features.ingress.model.exposing import addresses_of, guessed_scheme, port_of, routes_of
+from orchestra.features.ingress.model.exposing import addresses_of, port_of, routes_of
 from orchestra.features.ingress.model.path_patterns import literal_prefix
+from orchestra.objects.network.http_routes import guessed_scheme
 from orchestra.objects.network.published_ports import host_ip_of, publishes_ports
 from orchestra.pb import core, networking
 

@@ -16,12 +16,12 @@ from orchestra.features.ingress.model.exposing import (
     UP_LABELS,
     IngressRoute,
     add_route,
-    guessed_scheme,
     is_made_by_up,
     routes_of,
     web_ports,
 )
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS
+from orchestra.objects.network.http_routes import guessed_scheme
 from orchestra.objects.network.ingress_classes import OWN_CLASS, class_of, served_names
 from orchestra.objects.network.private_hosts import is_in_domain
 from orchestra.pb import core, networking

@@ -1,18 +1,13 @@
-"""Helpers to publish a Service under a host name through an Ingress, and to find an Ingress's URLs.
-
-A rule's `http` field is `rule.ingressRuleValue.http` in protobuf, because Go has it in an embedded struct.
-"""
+"""Helpers to publish a Service under a host name through an Ingress, and to find an Ingress's URLs."""
 
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from orchestra.features.ingress.model import https
+from orchestra.objects.network.http_routes import paths_of
 from orchestra.objects.network.private_hosts import is_private_host
 from orchestra.pb import core, networking
-
-if TYPE_CHECKING:
-    from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
 
 # The labels of the Ingresses that `orchestra up` creates automatically.
 UP_LABELS: Final = {"app.kubernetes.io/managed-by": "orchestra-up"}
@@ -93,16 +88,6 @@ def routes_of(ingress: networking.Ingress) -> Iterator[IngressRoute]:
         yield IngressRoute(host="", path="/", service=ingress.spec.defaultBackend.service.name, has_tls=False)
 
 
-def paths_of(
-    ingress: networking.Ingress, host: str
-) -> "RepeatedCompositeFieldContainer[networking.HTTPIngressPath]":
-    """Returns the list of a host's paths, and adds a rule for the host if there is none."""
-    rule = next((each for each in ingress.spec.rules if each.host == host), None)
-    if rule is None:
-        rule = ingress.spec.rules.add(host=host or None)
-    return rule.ingressRuleValue.http.paths
-
-
 def add_route(ingress: networking.Ingress, host: str, path: str, service: str, port: int) -> None:
     """Routes a host's path prefix to a Service's port, replacing any backend that the prefix had."""
     paths = paths_of(ingress, host)
@@ -123,16 +108,6 @@ def tls_secret_name(host: str) -> str:
     """Returns the name of the Secret for a host's certificate. Ingresses of one host share it."""
     name = f"{host.replace('*', 'wildcard')}-tls"
     return name if len(name) <= _NAME_MAX else f"{hashlib.sha256(host.encode()).hexdigest()[:32]}-tls"
-
-
-def guessed_scheme(port: core.ServicePort) -> str:
-    """Guesses the URL scheme of a Service port. Any TCP port with a nodePort counts as HTTP or HTTPS."""
-    if port.protocol not in ("", "TCP"):
-        return port.protocol.lower()
-    protocol_hint = port.appProtocol or port.name.partition("-")[0]
-    if protocol_hint == "https" or port.port == 443:
-        return "https"
-    return "http" if protocol_hint == "http" or port.port in (80, 8080) or port.nodePort else "tcp"
 
 
 def web_ports(ports: Sequence[core.ServicePort]) -> list[core.ServicePort]:

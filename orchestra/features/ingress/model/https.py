@@ -7,7 +7,6 @@ names. The leader issues them, and reports their status in another annotation.
 
 import json
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 # This annotation of an Ingress or a Gateway requests certificates. Its value is "none", or names the issuer:
@@ -59,22 +58,6 @@ def is_covered_by_wildcard(host: str, names: Collection[str]) -> bool:
 def without_covered_hosts(hosts: Collection[str]) -> tuple[str, ...]:
     """Leaves out the hosts that a wildcard among them matches. Let's Encrypt refuses an order with both."""
     return tuple(host for host in hosts if not is_covered_by_wildcard(host, hosts))
-
-
-@dataclass(frozen=True, slots=True)
-class AcmeSettings:
-    """The masters' settings for the ACME server from which they order certificates."""
-
-    # The URL of the server's ACME directory.
-    directory: str
-    # A file of CA certificates with which to verify the server's own TLS. With "", the public CAs are used.
-    ca_file: str = ""
-    email: str = ""
-    # The external account binding (RFC 8555, §7.3.4), if the server requires one.
-    eab_id: str = ""
-    eab_key: str = field(default="", repr=False)
-    # Whether the masters delay orders that would exceed Let's Encrypt's rate limits.
-    is_limited: bool = True
 
 
 class CertificateStatus(NamedTuple):

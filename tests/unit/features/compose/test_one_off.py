@@ -2,7 +2,9 @@
 
 import pytest
 
-from orchestra.features.compose.conversion import SERVICE_LABEL, Target, convert
+from orchestra.features.compose.conversion.converter import convert
+from orchestra.features.compose.conversion.labels import SERVICE_LABEL
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.loading.paths import Paths
 from orchestra.features.compose.networks.names import names_in
 from orchestra.features.compose.networks.pods import RUN_LABEL

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from orchestra.features.compose import conversion, requests
+from orchestra.features.compose import requests
 from orchestra.features.compose.api.pasting.messages import (
     ClusterFacts,
     Plan,
@@ -24,10 +24,24 @@ from orchestra.features.compose.api.pasting.messages import (
     PlanStep,
     Query,
 )
-from orchestra.features.compose.conversion import Level
 from orchestra.features.compose.conversion.context import Context, object_key
+from orchestra.features.compose.conversion.converter import convert
 from orchestra.features.compose.conversion.data.pinning import pin_images
+from orchestra.features.compose.conversion.labels import (
+    NAMESPACE_LABEL,
+    SERVICE_LABEL,
+    containers_of,
+    namespace_of,
+)
+from orchestra.features.compose.conversion.plans import plan_update
+from orchestra.features.compose.conversion.result import Conversion, Level
 from orchestra.features.compose.conversion.stopping import STOPPED, resume_patch
+from orchestra.features.compose.conversion.target import (
+    KINDS_IN_NAMESPACE,
+    KINDS_OUTSIDE_NAMESPACE,
+    ImageFacts,
+    Target,
+)
 from orchestra.features.compose.loading import PASTED_TEXT_LIMITS, MemoryReader, load_project
 from orchestra.features.compose.project import ComposeError, Problem, Project, render_key_path
 from orchestra.objects import kinds
@@ -90,12 +104,12 @@ def _load_with_fallback_name(files: Mapping[str, bytes], fallback: str) -> Proje
 
 def query_for(project: Project, request: PlanRequest) -> Query:
     """Returns the question for the stored objects that concern a project."""
-    namespace = request.namespace or conversion.namespace_of(project.name)
+    namespace = request.namespace or namespace_of(project.name)
     return Query(
         namespace=namespace,
-        kinds_inside=[kind.kind for kind in conversion.KINDS_IN_NAMESPACE],
-        kinds_outside=[kind.kind for kind in conversion.KINDS_OUTSIDE_NAMESPACE],
-        selector=f"{conversion.NAMESPACE_LABEL}={namespace}",
+        kinds_inside=[kind.kind for kind in KINDS_IN_NAMESPACE],
+        kinds_outside=[kind.kind for kind in KINDS_OUTSIDE_NAMESPACE],
+        selector=f"{NAMESPACE_LABEL}={namespace}",
     )
 
 
@@ -104,7 +118,7 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
     messages = {kind.kind: kind for kind in kinds.KINDS}
     objects = [messages[kind].message.FromString(encoded) for kind, encoded in facts.objects]
     existing = [obj for obj in objects if not isinstance(obj, core.Node)]
-    target = conversion.Target(
+    target = Target(
         namespace=request.namespace,
         nodes=[obj for obj in objects if isinstance(obj, core.Node)],
         existing=existing,
@@ -112,7 +126,7 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
         keeps_files=True,
         starts_empty=request.start_empty,
         images={
-            reference: conversion.ImageFacts(settings["volumes"], settings["ports"], settings["health_test"])
+            reference: ImageFacts(settings["volumes"], settings["ports"], settings["health_test"])
             for reference, settings in request.images.items()
             if settings is not None
         },
@@ -121,11 +135,11 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
     )
     if request.salt:
         target = replace(target, salt=request.salt)
-    converted = conversion.convert(project, target)
+    converted = convert(project, target)
     # The browser reads the images by these references.
     references = {name: service.image for name, service in converted.services.items()}
     if request.images:
-        converted = conversion.convert(project, _with_pinned_images(project, request, target, references))
+        converted = convert(project, _with_pinned_images(project, request, target, references))
     notes = _notes(Level.WARNING, project.warnings)
     if request.name not in ("", project.name):
         message = f"the file names its project {project.name}, so the name {request.name} is not used"
@@ -140,14 +154,12 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
     result["exists"] = bool(own)
     result["leaves_data"] = converted.leaves_data
     result["deployed_services"] = sorted(
-        {origin.service for each in templates for origin in conversion.containers_of(each).values()}
+        {origin.service for each in templates for origin in containers_of(each).values()}
     )
     if converted.has_errors:
         return result
     # As with `orchestra compose up`, a service that has exited runs again.
-    update = conversion.plan_update(
-        converted, existing, remove_orphans=request.remove_orphans, rerun_completed=True
-    )
+    update = plan_update(converted, existing, remove_orphans=request.remove_orphans, rerun_completed=True)
     result["orphans"] = list(update.orphans)
     result["notes"] += [
         PlanNote(level=Level.ERROR, file="", line=0, message=each) for each in update.conflicts
@@ -165,8 +177,8 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
 
 
 def _with_pinned_images(
-    project: Project, request: PlanRequest, target: conversion.Target, references: Mapping[str, str]
-) -> conversion.Target:
+    project: Project, request: PlanRequest, target: Target, references: Mapping[str, str]
+) -> Target:
     """Pins the services whose images the browser has read, unless each new pod is to pull the newest one."""
     digests = {}
     facts = dict(target.images)
@@ -183,7 +195,7 @@ def _with_pinned_images(
 def _report_unknown_images(
     result: Plan,
     project: Project,
-    converted: conversion.Conversion,
+    converted: Conversion,
     request: PlanRequest,
     references: Mapping[str, str],
 ) -> None:
@@ -193,7 +205,7 @@ def _report_unknown_images(
         for obj, step in zip(converted.objects, result["apply"], strict=True)
         if step["verb"] == "unchanged" and template_of(obj) is not None
     ]
-    unchanged_labels = {obj.metadata.labels[conversion.SERVICE_LABEL] for obj in unchanged}
+    unchanged_labels = {obj.metadata.labels[SERVICE_LABEL] for obj in unchanged}
     for name, service in converted.services.items():
         reference = references[name]
         if request.images.get(reference) is not None:

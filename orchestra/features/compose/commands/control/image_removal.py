@@ -9,9 +9,8 @@ from orchestra.cli.masters_images import masters_registry
 from orchestra.cli.session import Session
 from orchestra.features.compose.commands.builds import stored_name
 from orchestra.features.compose.commands.projects import DeployedProject
-from orchestra.features.compose.conversion import containers_of
 from orchestra.features.compose.conversion.builds import image_name
-from orchestra.features.compose.conversion.labels import dns_name
+from orchestra.features.compose.conversion.labels import containers_of, dns_name
 from orchestra.features.compose.project import Project
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.references import parse_reference

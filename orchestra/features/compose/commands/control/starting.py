@@ -26,7 +26,8 @@ from orchestra.features.compose.commands.projects import (
 from orchestra.features.compose.commands.startup import Expectations, dependencies_of, describe_exit
 from orchestra.features.compose.commands.waiting import wait_for_services
 from orchestra.features.compose.containers import ServiceContainer
-from orchestra.features.compose.conversion import SERVICE_LABEL, plan_down
+from orchestra.features.compose.conversion.labels import SERVICE_LABEL
+from orchestra.features.compose.conversion.plans import plan_down
 from orchestra.features.compose.project import Project
 from orchestra.objects.findings.missing_data import WAITS
 from orchestra.objects.pods.phases import FINISHED, PREDECESSORS, RESTART_REQUESTED, STATE_PREFIX

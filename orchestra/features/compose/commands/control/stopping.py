@@ -22,7 +22,7 @@ from orchestra.features.compose.commands.projects import (
     services_of,
 )
 from orchestra.features.compose.containers import ServiceContainer
-from orchestra.features.compose.conversion import plan_down
+from orchestra.features.compose.conversion.plans import plan_down
 from orchestra.objects.kinds import SERVICE
 from orchestra.objects.network.published_ports import is_suspended, ports_condition
 from orchestra.objects.pods.phases import STATE_PREFIX, STOPPED, STOPPED_REASON

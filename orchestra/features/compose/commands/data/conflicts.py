@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.features.compose.commands.data.model import DockerContainer, DockerMount
-from orchestra.features.compose.conversion import containers_of
 from orchestra.features.compose.conversion.binds import is_on_every_machine, looks_like_data
 from orchestra.features.compose.conversion.data.folders import program_of
+from orchestra.features.compose.conversion.labels import containers_of
 from orchestra.objects.volumes.host_paths import host_path_of, is_within
 from orchestra.pb import core
 

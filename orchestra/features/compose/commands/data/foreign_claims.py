@@ -4,10 +4,9 @@ from contextlib import suppress
 
 from orchestra.base.errors import Forbidden, NotFound
 from orchestra.features.compose.commands.projects import DeployedProject
-from orchestra.features.compose.conversion import Target
 from orchestra.features.compose.conversion.data.volume_names import has_own_name, has_volume_name
 from orchestra.features.compose.conversion.labels import DATA_LABEL
-from orchestra.features.compose.conversion.target import ForeignClaim
+from orchestra.features.compose.conversion.target import ForeignClaim, Target
 from orchestra.features.compose.project import Project
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, ROLE_BINDING
 from orchestra.pb import storage

@@ -13,8 +13,7 @@ from orchestra.cli.session import Session
 from orchestra.features.compose.commands.builds import stored_name
 from orchestra.features.compose.commands.data.docker_client import DockerClient, DockerError
 from orchestra.features.compose.commands.data.model import DockerContainer, service_containers
-from orchestra.features.compose.conversion import plan_builds
-from orchestra.features.compose.conversion.builds import image_name
+from orchestra.features.compose.conversion.builds import image_name, plan_builds
 from orchestra.features.compose.project import Project
 from orchestra.features.registry.commands.registry_access import open_registry_access
 from orchestra.images.archives import read_archive

@@ -56,10 +56,12 @@ from orchestra.features.compose.commands.projects import (
 )
 from orchestra.features.compose.commands.startup import Expectations
 from orchestra.features.compose.commands.up import apply_with_progress, print_addresses, wait_until_started
-from orchestra.features.compose.conversion import Conversion, Level, Target, convert
 from orchestra.features.compose.conversion.context import Context
+from orchestra.features.compose.conversion.converter import convert
 from orchestra.features.compose.conversion.extension import EXTENSION
 from orchestra.features.compose.conversion.labels import digest
+from orchestra.features.compose.conversion.result import Conversion, Level
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.volume_copies.tasks.claim_filling import annotate
 from orchestra.features.volume_copies.tasks.volume_tasks import ClaimedVolume
 

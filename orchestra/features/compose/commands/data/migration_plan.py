@@ -8,10 +8,11 @@ from typing import NamedTuple
 
 from orchestra.features.compose.commands.data.model import COPIED_FROM, DockerContainer, volume_for
 from orchestra.features.compose.commands.projects import Workload
-from orchestra.features.compose.conversion import Conversion, Target
 from orchestra.features.compose.conversion.binds import source_name
 from orchestra.features.compose.conversion.placement import takes_new_pods
 from orchestra.features.compose.conversion.plans import used_objects
+from orchestra.features.compose.conversion.result import Conversion
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.project import Project
 from orchestra.objects import volumes
 from orchestra.objects.pods.placement import selects_node

@@ -14,7 +14,8 @@ from orchestra.features.compose.commands.data import engine, noticing, records
 from orchestra.features.compose.commands.data.migration_plan import VolumeCopy, is_unfilled, node_for
 from orchestra.features.compose.commands.data.model import FROM_FOLDER, DockerContainer, volume_for
 from orchestra.features.compose.commands.projects import DeployedProject
-from orchestra.features.compose.conversion import Conversion, Target
+from orchestra.features.compose.conversion.result import Conversion
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.project import Project
 from orchestra.objects.workloads.replica_claims import IDENTITY
 from orchestra.pb import storage

@@ -25,7 +25,7 @@ from orchestra.features.compose.commands.data.conflicts import (
 from orchestra.features.compose.commands.data.model import COPIED_FROM, FROM_FOLDER, DockerContainer
 from orchestra.features.compose.commands.facts import find_local_nodes
 from orchestra.features.compose.commands.projects import DeployedProject, Workload
-from orchestra.features.compose.conversion import Target
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.project import Project
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, ApiObject

@@ -8,8 +8,13 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from orchestra.features.compose.commands.projects import DeployedProject
-from orchestra.features.compose.conversion import PROJECT_LABEL, label_value
-from orchestra.features.compose.conversion.labels import DATA_LABEL, PERMANENT, hashed_name
+from orchestra.features.compose.conversion.labels import (
+    DATA_LABEL,
+    PERMANENT,
+    PROJECT_LABEL,
+    hashed_name,
+    label_value,
+)
 from orchestra.objects.kinds import ApiObject
 from orchestra.pb import core
 

@@ -45,7 +45,8 @@ from orchestra.features.ingress.control.certificates.plan import (
 from orchestra.features.ingress.control.certificates.rate_limits import DAY, EMPTY_RECORD, HOUR, WEEK
 from orchestra.features.ingress.control.certificates.requesters import SecretKey
 from orchestra.features.ingress.control.context import Edge
-from orchestra.features.ingress.model.https import AcmeSettings, without_covered_hosts
+from orchestra.features.ingress.model.https import without_covered_hosts
+from orchestra.security.pki.acme_settings import AcmeSettings
 from orchestra.security.pki.keys import new_key, public_key_of, unwrap, wrap
 
 log = get_logger("certificates")

@@ -13,7 +13,7 @@ from orchestra.features.compose.commands.data.engine import find_engine, has_vol
 from orchestra.features.compose.commands.data.migration_plan import DockerState, plan_migration, stop_order
 from orchestra.features.compose.commands.data.model import COPIED_FROM, DockerContainer, DockerMount
 from orchestra.features.compose.commands.data.volume_files import chunks_of, files_in_archive
-from orchestra.features.compose.conversion import Target
+from orchestra.features.compose.conversion.target import Target
 from orchestra.objects import volumes
 from tests.unit.features.compose.conversion.converting import NODES, run
 

@@ -1,7 +1,7 @@
 """On which node a project's new image is pulled, with the project's registry logins."""
 
 from orchestra.features.compose.commands.node_images import NodeImages
-from orchestra.features.compose.conversion import Target
+from orchestra.features.compose.conversion.target import Target
 from tests.unit.features.vpn.test_vpn_gateways import node
 
 

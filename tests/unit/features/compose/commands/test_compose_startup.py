@@ -6,7 +6,8 @@ from orchestra.features.compose.commands.deploying import independent_batches
 from orchestra.features.compose.commands.facts import Machine, is_on_machine
 from orchestra.features.compose.commands.projects import Workload
 from orchestra.features.compose.commands.startup import Expectations, StartupTracker, observe
-from orchestra.features.compose.conversion import Target, convert
+from orchestra.features.compose.conversion.converter import convert
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.loading import MemoryReader, load_project
 from orchestra.features.published_ports.commands import port_lines
 from orchestra.objects.findings import missing_data

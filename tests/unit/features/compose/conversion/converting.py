@@ -6,7 +6,9 @@ import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from orchestra.features.compose.conversion import Conversion, FileInfo, Target, convert
+from orchestra.features.compose.conversion.converter import convert
+from orchestra.features.compose.conversion.result import Conversion
+from orchestra.features.compose.conversion.target import FileInfo, Target
 from orchestra.features.compose.loading import MemoryReader, load_project
 from orchestra.features.compose.project import Project
 from orchestra.objects.codec import to_manifest

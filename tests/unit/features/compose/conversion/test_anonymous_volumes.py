@@ -5,7 +5,8 @@ import pytest
 from orchestra.control.controllers.batch.plans.job_pods import new_pod
 from orchestra.control.controllers.workloads.plans.stateful_set_claims import replica_claim
 from orchestra.features.compose import anonymous_volumes
-from orchestra.features.compose.conversion import ImageFacts, plan_down, plan_update
+from orchestra.features.compose.conversion.plans import plan_down, plan_update
+from orchestra.features.compose.conversion.target import ImageFacts
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads.replica_claims import use_own_claims

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.features.compose import anonymous_volumes
-from orchestra.features.compose.conversion import ImageFacts
+from orchestra.features.compose.conversion.target import ImageFacts
 from orchestra.pb import storage
 from tests.unit.features.compose.conversion.converting import HOME, run, service
 from tests.unit.features.compose.conversion.test_own_data import NODE, WIKI, with_recorded_data

@@ -9,7 +9,9 @@ from typing import Any, get_args, get_origin, get_type_hints, is_typeddict
 
 import pytest
 
-from orchestra.features.compose.conversion import Target, convert, plan_builds
+from orchestra.features.compose.conversion.builds import plan_builds
+from orchestra.features.compose.conversion.converter import convert
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.model import Model
 from orchestra.features.compose.project import Project
 from tests.unit.features.compose.conversion.converting import NODES, MemoryFiles

@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.features.compose.conversion import ImageFacts, Target, convert, plan_down
+from orchestra.features.compose.conversion.converter import convert
 from orchestra.features.compose.conversion.data.pinning import pin_images
-from orchestra.features.compose.conversion.target import ForeignClaim
+from orchestra.features.compose.conversion.plans import plan_down
+from orchestra.features.compose.conversion.target import ForeignClaim, ImageFacts, Target
 from orchestra.objects import volumes
 from orchestra.objects.volumes import folder_records, links
 from orchestra.pb import core, meta, storage

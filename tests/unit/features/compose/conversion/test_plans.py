@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.features.compose.conversion import plan_down, plan_update
+from orchestra.features.compose.conversion.plans import plan_down, plan_update
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.pb import batch, core
 from tests.unit.features.compose.conversion.converting import Converted, run, service

@@ -2,7 +2,8 @@
 
 import pytest
 
-from orchestra.features.compose.conversion import Target, convert
+from orchestra.features.compose.conversion.converter import convert
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.disk_files import DiskFiles
 from orchestra.features.compose.loading import DiskReader, load_project
 from tests.unit.features.compose.conversion.converting import NODES, Converted, MemoryFiles, run, service

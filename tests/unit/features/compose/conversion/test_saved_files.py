@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.features.compose.commands.control.saved_files import local_path
-from orchestra.features.compose.conversion import plan_down
+from orchestra.features.compose.conversion.plans import plan_down
 from orchestra.features.compose.project_files import (
     FilesOrigin,
     confirmed_origin,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.features.compose.conversion import ImageFacts
+from orchestra.features.compose.conversion.target import ImageFacts
 from orchestra.objects import volumes
 from orchestra.pb import core, meta, storage
 from tests.unit.features.compose.conversion.converting import HOME, NODES, node, run, service

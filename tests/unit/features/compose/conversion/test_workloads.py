@@ -5,7 +5,9 @@ import json
 
 import pytest
 
-from orchestra.features.compose.conversion import ImageFacts, containers_of, plan_builds
+from orchestra.features.compose.conversion.builds import plan_builds
+from orchestra.features.compose.conversion.labels import containers_of
+from orchestra.features.compose.conversion.target import ImageFacts
 from orchestra.features.compose.loading import MemoryReader, load_project
 from orchestra.objects.codec import to_json
 from orchestra.objects.pods import start_order

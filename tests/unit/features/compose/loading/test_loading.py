@@ -10,7 +10,6 @@ from orchestra.features.compose.loading import (
     PASTED_TEXT_LIMITS,
     DiskReader,
     MemoryReader,
-    is_compose,
     load_project,
     schema,
 )
@@ -18,6 +17,7 @@ from orchestra.features.compose.loading.commands import split_command
 from orchestra.features.compose.project import ComposeError
 from orchestra.features.compose.rendering import render_json, render_yaml
 from orchestra.features.compose.units import parse_duration, parse_size
+from orchestra.objects.syntax.compose_files import is_compose
 from orchestra.objects.times import format_duration
 from tests.unit.features.compose.loading.projects import (
     EVERY_KEY,

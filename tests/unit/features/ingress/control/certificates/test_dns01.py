@@ -11,11 +11,11 @@ from orchestra.features.ingress.model.dns01.dns_zones import TEST_ANNOTATION, TE
 from orchestra.features.ingress.model.https import (
     DEFAULT_CERTIFICATE_SECRET,
     DNS_ZONE_SECRET_TYPE,
-    AcmeSettings,
     read_certificate_statuses,
 )
 from orchestra.objects.kinds import INGRESS, SECRET
 from orchestra.pb import core, meta
+from orchestra.security.pki.acme_settings import AcmeSettings
 from tests.unit.features.ingress.control.certificates.authority import DIRECTORY, Authority
 from tests.unit.features.ingress.control.certificates.test_issuer import change, problem, site, stored
 from tests.unit.features.ingress.control.leader import ingress, leading, service

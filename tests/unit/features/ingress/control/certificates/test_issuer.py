@@ -18,7 +18,6 @@ from orchestra.features.ingress.model.https import (
     CERTIFICATE,
     RETRY,
     STATUS_ANNOTATION,
-    AcmeSettings,
     read_certificate_statuses,
 )
 from orchestra.objects.kinds import INGRESS, RESOURCE_QUOTA, SECRET
@@ -26,6 +25,7 @@ from orchestra.objects.manifests import load_documents
 from orchestra.objects.network import gateways
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra.security.pki.acme_settings import AcmeSettings
 from tests.unit.features.ingress.control.certificates.authority import DIRECTORY, Authority
 from tests.unit.features.ingress.control.leader import ingress, leading, service
 from tests.unit.features.ingress.control.tls import pair, secret
