@@ -184,7 +184,7 @@ async def test_any_certificate_is_accepted(own_certificate: ssl.SSLContext) -> N
 
 
 def test_an_agent_without_http_probes_or_health_checks_does_not_load_h11() -> None:
-    modules = "orchestra_agent.main, orchestra_agent.pods.probing.http_get, orchestra_agent.network.health_checks.service_health"
+    modules = "orchestra_agent.main, orchestra_agent.pods.probing.http_get, orchestra_agent.features.load_balancers.service_health"
     script = f"import sys, {modules}; print('h11' in sys.modules)"
     assert (
         subprocess.run([sys.executable, "-c", script], check=True, capture_output=True).stdout == b"False\n"

@@ -28,9 +28,9 @@ from orchestra.pb import core
 from orchestra_agent.features.load_balancers.blocks import addresses_in, difference
 from orchestra_agent.features.load_balancers.candidates import announced_addresses, is_candidate
 from orchestra_agent.features.load_balancers.interfaces import Interfaces
+from orchestra_agent.features.load_balancers.service_health import HealthChecks
 from orchestra_agent.features.load_balancers.sites import OtherSites, other_sites
 from orchestra_agent.features.load_balancers.speaker import Speaker, SpeakerStatus
-from orchestra_agent.network.health_checks.service_health import HealthChecks
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 

@@ -39,8 +39,8 @@ from orchestra_agent.network.userspace_proxy.unhealthy import UnhealthyEndpoints
 from orchestra_agent.runtime.listening_sockets import SocketProvider
 
 if TYPE_CHECKING:
+    from orchestra_agent.features.scale_to_zero.proxy_ports import SleepingPorts
     from orchestra_agent.network.userspace_proxy.connection import ProxiedConnection
-    from orchestra_agent.network.userspace_proxy.sleeping import SleepingPorts
 
 CONNECTIONS_MAX = 4096
 # How long `sync`'s task waits for a removed endpoint to answer its last connections.
@@ -101,7 +101,7 @@ class NodePortProxy:
     @cached_property
     def sleeping(self) -> "SleepingPorts":
         """Creates and removes the gates. Its module is imported only when a Service first needs one."""
-        from orchestra_agent.network.userspace_proxy.sleeping import SleepingPorts
+        from orchestra_agent.features.scale_to_zero.proxy_ports import SleepingPorts
 
         assert self._waker is not None
         return SleepingPorts(self._waker, self._balancers_of)

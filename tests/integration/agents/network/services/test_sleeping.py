@@ -13,12 +13,12 @@ from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra_agent.features.scale_to_zero.held_connections import HELD_PER_SERVICE_MAX
+from orchestra_agent.features.scale_to_zero.proxy_ports import OVERHEAD_BYTES, PORT_BYTES_MAX
 from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
 from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, ProxyPort
-from orchestra_agent.network.userspace_proxy.sleeping import OVERHEAD_BYTES, PORT_BYTES_MAX
 from tests.integration.agents.network.services.test_fallback import HOST, Node, ask, program
 from tests.waiting import until
 
