@@ -14,19 +14,15 @@ from orchestra.base.clock import Clock, SystemClock
 from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import NAMESPACES
-from orchestra.objects.pods.network import HOST
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.daemon.local_store import boot_id
 from orchestra_agent.daemon.master_handler import MasterHandler
 from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.daemon.shutdown import RESTART_SECONDS, AgentShutdown
 from orchestra_agent.daemon.tree import start_tree
-from orchestra_agent.features.mesh.membership import registered_address
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.node import user_ids
-from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.node.damaged_files import move_damaged_files
-from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER
 from orchestra_agent.node.kubelet_root import prepare_kubelet_root, unmount_kubelet_root
 from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pods.managers import node_shutdown
@@ -94,16 +90,7 @@ class Agent:
             # that while containers may still use the images.
             id_maps = user_ids.agent_namespace.maps if none_running and user_ids.host_uid() != 0 else None
             await parts.images.open(id_maps)
-            # If no container is running (`idle`), a node that finds no address may fall back to 127.0.0.1.
-            address = NodeAddress(
-                configured=settings.address,
-                masters=settings.masters,
-                former=stored.address,
-                idle=none_running,
-                mesh_file=settings.data_dir / MESH_FOLDER / MESH_ADDRESS_FILE,
-                registered=await asyncio.to_thread(registered_address, settings, stored.network),
-                can_use_mesh=user_ids.owns_network() and settings.network != HOST,
-            )
+            address = await parts.create_address(stored, idle=none_running)
             await address.find()
             # The spawner holds the proxy's listening sockets too, so they stay open while the agent restarts.
             parts.node_port_proxy.use_sockets(runtime)
@@ -117,15 +104,7 @@ class Agent:
             await asyncio.to_thread(parts.known_volumes.load)
             parts.fallback.restore(stored.loopback, idle=none_running)
             network = parts.network
-            network.restore_topology(stored.network)
-            # The Service rules must avoid a site that is cut off from their first version on.
-            if network.topology.has_several_sites:
-                await parts.sites.get()
-            await network.open(stored.policies, has_pods=bool(recovered.sandboxes))
-            # With an empty catalog, or before the publisher has added its ports, this would close ports that
-            # the previous agent left open.
-            if stored.services and not parts.published_ports.needed.is_set():
-                await parts.node_port_proxy.sync()
+            await parts.open_network(stored, has_pods=bool(recovered.sandboxes))
             await parts.allocatable.enforce(runtime)
             async with parts.root:
                 for message in (*damage_messages, *stored.damaged):
@@ -157,7 +136,7 @@ class Agent:
                     parts.registry,
                     parts.context.volumes,
                     parts.csi,
-                    parts.mirrors,
+                    parts.context.mirrors,
                     parts.store,
                     death_notice,
                     self._stop_pod_updates,
@@ -175,8 +154,7 @@ class Agent:
             await parts.kubelet_api.close()
             await parts.node_port_proxy.close()
             if network is not None:
-                if parts.published_ports.actor is not None:
-                    parts.published_ports.actor.close()
+                parts.close_features()
                 await network.close(remove=stop_containers, keeps_mesh=is_shutting_down)
             await runtime.close(stop=stop_containers)
             parts.ports.close()

@@ -5,7 +5,6 @@ configuration.
 import asyncio
 import os
 from pathlib import Path
-from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.migrations.node import read_format
@@ -13,17 +12,12 @@ from orchestra_agent.features.drbd import firewall
 from orchestra_agent.features.drbd.status import STATUS_FILE
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
-from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.node.data_dir import FAULTS_FOLDER
 from orchestra_agent.node.kubelet_root import unmount_kubelet_root
-from orchestra_agent.node.user_ids import owns_network
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
-
-# How long containers get to end, before their mirrored volumes are taken away by force.
-_BLOCKED_SECONDS: Final = 5.0
 
 
 async def stop_leftovers(data_dir: Path) -> int:
@@ -45,9 +39,7 @@ async def stop_leftovers(data_dir: Path) -> int:
         if os.path.exists(STATUS_FILE) and is_host_root():
             from orchestra_agent.features.drbd.leftovers import take_down_copies
 
-            # A process whose write to a mirrored volume is blocked cannot end until the volume is taken down.
-            await asyncio.wait([stopping], timeout=_BLOCKED_SECONDS)
-            await take_down_copies(data_dir)
+            await take_down_copies(data_dir, stopping)
         killed = await stopping
     finally:
         stopping.cancel()
@@ -74,8 +66,6 @@ def remove_network(data_dir: Path) -> None:
             names = KernelNames(files.node_tag())
             devices.remove_mesh(names)
             devices.remove(names)
-        mirrors_table = firewall.table_name(data_dir)
-        if owns_network() and nftables.has_table(0, mirrors_table):
-            nftables.commit([f"delete table inet {mirrors_table}"])
+        firewall.remove_table(data_dir)
     except OSError as error:
         raise OrchestraError(f"the network of {data_dir} cannot be removed: {error}") from None

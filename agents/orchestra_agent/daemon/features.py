@@ -1,4 +1,4 @@
-"""The load functions of the agent's `OnDemand` actors. Each imports a feature, and returns its factory."""
+"""Imports each optional part of the agent at its first use. Most functions load an `OnDemand` actor."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ import socket
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from orchestra.aio.actor import OnDemand
 from orchestra.aio.loading import import_in_thread
 from orchestra_agent.daemon.local_store import NodeStateStore, boot_id
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from orchestra.aio.actor import Factory
     from orchestra.base.clock import Clock
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from orchestra_agent.features.chaos.traffic_probes.runner import ProbeRunner
     from orchestra_agent.features.component_metrics.ports import ComponentPorts
     from orchestra_agent.features.compose.docker_socket.sockets import DockerSockets
+    from orchestra_agent.features.compose.separator import Separator
     from orchestra_agent.features.drbd.dependencies import MirrorDependencies
     from orchestra_agent.features.drbd.manager import MirrorManager
     from orchestra_agent.features.ingress.manager import IngressManager
@@ -35,17 +37,21 @@ if TYPE_CHECKING:
     from orchestra_agent.masters.node_api import NodeApi
     from orchestra_agent.masters.session.long_lease import LongLeaseHolder
     from orchestra_agent.masters.session.master_session import MasterSession
+    from orchestra_agent.network.dns.responder import ComposeView
     from orchestra_agent.network.fallback.switch import Fallback
     from orchestra_agent.network.node_network import NodeNetwork
     from orchestra_agent.network.pod_network.host_ports import PortReservations
-    from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
+    from orchestra_agent.network.servers import AddressAnnouncer
+    from orchestra_agent.network.userspace_proxy.proxy import Gates, NodePortProxy, PortsOf
     from orchestra_agent.node.address import NodeAddress
     from orchestra_agent.pods.context import WorkerContext
     from orchestra_agent.pods.kept_logs.archiver import LogArchiver
     from orchestra_agent.pods.registry import PodRegistry
+    from orchestra_agent.pods.worker import PodWorker
     from orchestra_agent.runtime.contract import LongLeaseState
     from orchestra_agent.runtime.local import LocalRuntime
     from orchestra_agent.server.autoscaling.reporter import LoadReporter
+    from orchestra_agent.server.streams.call import StreamCall
     from orchestra_agent.settings import AgentSettings
     from orchestra_agent.volumes.certificates.manager import CertificateManager
     from orchestra_agent.volumes.csi.dependencies import CsiDependencies
@@ -99,6 +105,63 @@ def docker_sockets(
         return Master(session.registration.master, identity.tls) if session.connected else None
 
     return partial(DockerSockets, context, runtime, master)
+
+
+def add_compose_networks(network: NodeNetwork) -> OnDemand[Separator]:
+    """Gives Compose pods their networks and names. Returns the actor that keeps the networks apart."""
+    links = network.pods
+
+    def load_separator() -> Factory[Separator]:
+        from orchestra_agent.features.compose.separator import Separator
+
+        return lambda: Separator(network.catalog, lambda: links.layout)
+
+    def load_view() -> ComposeView:
+        from orchestra_agent.features.compose.directory import ComposeDirectory
+        from orchestra_agent.features.compose.names import ComposeNames
+
+        return partial(ComposeNames, ComposeDirectory(network.catalog))
+
+    def join(pod: core.Pod, addresses: Sequence[str], namespaces: list[str]) -> None:
+        from orchestra_agent.features.compose.directory import local_pod
+
+        links.compose_pods.add_local(local_pod(pod, addresses, namespaces))
+        separator.needed.set()
+
+    separator = links.separator = OnDemand(load_separator)
+    links.join_compose_networks = join
+    network.servers.load_compose_view = load_view
+    return separator
+
+
+def announcer(
+    node: str, address: NodeAddress, network: NodeNetwork, reporter: NodeReporter
+) -> AddressAnnouncer:
+    from orchestra_agent.features.load_balancers.announcer import Announcer
+
+    # When another node seems to have become unreachable, the paths are probed at once.
+    alarm = network.routes.probe_now
+    is_healthy = network.servers.is_healthy
+    return Announcer(network.catalog, node, lambda: address.value, reporter.record, alarm, is_healthy)
+
+
+def sleeping_ports(waker: ServiceWaker, ports_of: PortsOf) -> Gates:
+    from orchestra_agent.features.scale_to_zero.proxy_ports import SleepingPorts
+
+    return SleepingPorts(waker, ports_of)
+
+
+async def copy_volume(
+    call: StreamCall, encoded: bytes, context: WorkerContext, worker_of: Callable[[str], PodWorker]
+) -> None:
+    from orchestra.pb.copies_v1_pb2 import CopyCommand
+    from orchestra_agent.features.backups import streams as backups
+    from orchestra_agent.features.volume_copies import streams
+
+    command = CopyCommand.FromString(encoded)
+    if await backups.serve(call, command, context, worker_of):
+        return
+    await streams.run_command(call, command, context)
 
 
 def ingress(

@@ -134,6 +134,23 @@ class MasterHandler:
         """
         parts = self._parts
         if order.HasField("measure"):
-            parts.usage_reporter.answer(order.measure, stub)
+            parts.usage_reporter.answer(order.measure, stub, self._ask_features)
         else:
             parts.streams.handle(order, stub)
+
+    async def _ask_features(self, request: wire.Measure, report: wire.UsageReport) -> bool:
+        parts = self._parts
+        if request.HasField("probe"):
+            report.probe.CopyFrom(await (await parts.traffic_probes.get()).answer(request.probe))
+        elif request.vpn:
+            report.vpn = (await (await parts.vpn.get()).state()).SerializeToString()
+        elif request.mesh:
+            mesh = parts.mesh.node.actor
+            report.mesh = b"" if mesh is None else await mesh.state(parts.network.routes.find_silent)
+        elif request.HasField("routes"):
+            report.routes.SetInParent()
+            if (ingress := parts.ingress.actor) is not None:
+                report.routes.CopyFrom(ingress.monitor.report(request.routes))
+        else:
+            return False
+        return True

@@ -113,7 +113,7 @@ class NodeStatus:
             pods=pods,
             conditions=self._conditions(),
             addresses=self._addresses(),
-            uplink=self._network.mesh.uplink(),
+            uplink=self._network.uplink(),
             proxy_sockets=self._network.exposure.proxy_sockets,
             # The pod CIDRs that a master has assigned to this node before, if any. The node gets them again
             # if its Node object was deleted.
@@ -157,7 +157,7 @@ class NodeStatus:
         return wire.NodeReport(
             conditions=self._conditions(),
             addresses=self._addresses(),
-            uplink=self._network.mesh.uplink(),
+            uplink=self._network.uplink(),
             proxy_sockets=self._network.exposure.proxy_sockets,
             images=self._images(self._address.value),
             device_capacity=self._devices.capacity,

@@ -17,6 +17,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
 from orchestra.objects.network.published_ports import publishes_ports
+from orchestra.objects.pods.network import HOST
 from orchestra.objects.pods.resources import amount_of
 from orchestra.pb import core
 from orchestra_agent.daemon import features
@@ -28,6 +29,7 @@ from orchestra_agent.daemon.reporter import NodeReporter
 from orchestra_agent.daemon.updates import UpdateHandler
 from orchestra_agent.features.drbd.dependencies import MirrorDependencies
 from orchestra_agent.features.drbd.support import MirrorSupport
+from orchestra_agent.features.mesh.membership import MeshMembership, registered_address
 from orchestra_agent.features.published_ports.sources import PublisherSources
 from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.images.in_cluster import ClusterImages
@@ -40,8 +42,9 @@ from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
 from orchestra_agent.network.pod_network.host_ports import HostPortKey, PortReservations
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
-from orchestra_agent.node import facts, memory
+from orchestra_agent.node import facts, memory, user_ids
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
+from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER
 from orchestra_agent.node.disk_health.monitor import DiskMonitor
 from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.reboots import Rebooter
@@ -73,6 +76,7 @@ from orchestra_agent.volumes.persistent_volumes.provisioner import VolumeProvisi
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 if TYPE_CHECKING:
+    from orchestra.aio.prometheus import Metrics
     from orchestra_agent.plugins.contract import PluginHandler
     from orchestra_agent.pods.kept_logs.archiver import LogArchiver
 
@@ -127,11 +131,16 @@ class AgentParts:
             node_changed=self.reporter.node_changed,
         )
         self.waker = ServiceWaker(self.node_port_proxy.catalog, self.session.outbox)
-        self.node_port_proxy.enable_scale_to_zero(self.waker)
+        self.node_port_proxy.create_gates = partial(features.sleeping_ports, self.waker)
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
         self.kubelet_api: KubeletApi = KubeletApi(self)
         self.streams: StreamServer = StreamServer(
-            self.registry.get, self.images, lambda: self.context, self.kubelet_api.relay, self._execute_fault
+            self.registry.get,
+            self.images,
+            lambda: self.context,
+            self.kubelet_api.relay,
+            self._execute_fault,
+            features.copy_volume,
         )
         self.store = NodeStateStore(settings.data_dir / "kept")
         self.fallback = Fallback(
@@ -145,6 +154,19 @@ class AgentParts:
         self.mirror_support = MirrorSupport(self.reporter.node_changed)
         self.disk_monitor = DiskMonitor(settings.data_dir, self.reporter.node_changed)
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
+
+    async def create_address(self, stored: StoredState, *, idle: bool) -> NodeAddress:
+        """If no container is running (`idle`), a node that finds no address may fall back to 127.0.0.1."""
+        settings = self.settings
+        return NodeAddress(
+            configured=settings.address,
+            masters=settings.masters,
+            former=stored.address,
+            idle=idle,
+            mesh_file=settings.data_dir / MESH_FOLDER / MESH_ADDRESS_FILE,
+            registered=await asyncio.to_thread(registered_address, settings, stored.network),
+            can_use_mesh=user_ids.owns_network() and settings.network != HOST,
+        )
 
     def assemble(
         self, runtime: LocalRuntime, address: NodeAddress, recovered: RecoveredState, stored: StoredState
@@ -183,6 +205,7 @@ class AgentParts:
         )
         self.network.policies.unprotected = lambda uid: self.registry.tell_by_uid(uid, NetworkChanged())
         self.network.pods.leader = lambda: self.session.stub
+        self.mesh = self.network.mesh = MeshMembership.of(settings, address, self.network)
         self.vpn = OnDemand(partial(features.vpn, settings, self.network, self.session.synced))
         self.sites = OnDemand(partial(features.sites, settings, self.session, self.network))
         self.traffic_probes = OnDemand(
@@ -243,6 +266,7 @@ class AgentParts:
         self.docker_sockets = OnDemand(
             partial(features.docker_sockets, self.context, runtime, self.identity, self.session)
         )
+        self.compose_networks = features.add_compose_networks(self.network)
         self.context.open_docker_socket = self._open_docker_socket
         self.context.close_docker_socket = self._close_docker_socket
         self.loads = OnDemand(partial(features.loads, runtime, self.registry, self.clock, self.session))
@@ -364,6 +388,32 @@ class AgentParts:
             settings.master_wait_seconds,
         )
 
+    async def open_network(self, stored: StoredState, *, has_pods: bool) -> None:
+        """Sets up the network from the state that the previous agent has saved."""
+        self.network.restore_topology(stored.network)
+        # The Service rules must avoid a site that is cut off from their first version on.
+        if self.network.topology.has_several_sites:
+            await self.sites.get()
+        await self.network.open(stored.policies, has_pods=has_pods)
+        # With an empty catalog, or before the publisher has added its ports, this would close ports that the
+        # previous agent left open.
+        if stored.services and not self.published_ports.needed.is_set():
+            await self.node_port_proxy.sync()
+
+    def close_features(self) -> None:
+        """Call it after the actors have stopped, and before the network is closed."""
+        if self.published_ports.actor is not None:
+            self.published_ports.actor.close()
+
+    def add_feature_metrics(self, metrics: "Metrics") -> None:
+        if self.ingress.actor is not None:
+            self.ingress.actor.monitor.add_metrics(metrics)
+
+    def move_listeners(self) -> None:
+        """Makes the features check again at which addresses and ports they may listen."""
+        if self.component_metrics.actor is not None:
+            self.component_metrics.actor.changed.set()
+
     def _service_changed(self, key: ServiceKey) -> None:
         """Starts the features that a Service needs."""
         catalog = self.network.catalog
@@ -427,8 +477,7 @@ class AgentParts:
     def _yield_host_ports(self, host_ports: Iterable[HostPortKey]) -> None:
         """Closes a port for health checks, metrics or the kubelet's API if a pod needs it as a hostPort."""
         self.network.health_ports.yield_to(host_ports)
-        if self.component_metrics.actor is not None:
-            self.component_metrics.actor.changed.set()
+        self.move_listeners()
         if self.kubelet_api.yield_to(host_ports):
             self.reporter.node_changed()
 

@@ -28,8 +28,7 @@ class AddressFollower(Actor):
             parts.store.save_address(now)
             await parts.node_port_proxy.move(now)
             await parts.network.configure()
-            if parts.component_metrics.actor is not None:
-                parts.component_metrics.actor.changed.set()
+            parts.move_listeners()
             await parts.network.sync()
             parts.reporter.node_changed()
             if now != before:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio import notify
-from orchestra.aio.actor import OnDemand
+from orchestra.aio.actor import OnDemand, actor_of
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.fencing import needs_long_lease
@@ -26,9 +26,9 @@ from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.kubelet_views import kubelet_paths
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.drbd_control import MirrorControl
 
 if TYPE_CHECKING:
-    from orchestra_agent.features.drbd.manager import MirrorManager
     from orchestra_agent.pods.worker import PodWorker
     from orchestra_agent.volumes.csi.manager import CsiManager
 
@@ -64,7 +64,7 @@ class AgentShutdown:
     registry: PodRegistry
     volumes: VolumeCatalog
     csi: "OnDemand[CsiManager]"
-    mirrors: "OnDemand[MirrorManager]"
+    mirrors: OnDemand[MirrorControl] | None
     store: NodeStateStore
     death_notice: DeathNoticeUpdater
     # Called before the agent stops its pods. From then on, the agent starts no pod and reports no pod's
@@ -151,8 +151,8 @@ class AgentShutdown:
         left_s = max(seconds - (loop.time() - began), critical_s)
         await node_shutdown.stop_pods(self.registry, left_s, critical_s)
         notify.extend_stop_timeout(_MIRRORS_SECONDS)
-        if self.mirrors.actor is not None:
-            await self.mirrors.actor.shut_down(_MIRRORS_SECONDS)
+        if (drbd := actor_of(self.mirrors)) is not None:
+            await drbd.shut_down(_MIRRORS_SECONDS)
 
     def _may_stop_early(self, worker: "PodWorker") -> bool:
         """Whether a pod is not critical, and neither uses a CSI volume nor can be a CSI driver."""

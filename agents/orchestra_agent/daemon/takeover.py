@@ -1,15 +1,11 @@
-"""Takes over the pods of the previous agent, and wakes the features that it has left in use."""
+"""Takes over the pods of the previous agent."""
 
 import os
 
 from orchestra.objects.pods.fencing import needs_long_lease
 from orchestra.objects.pods.isolation import DOCKER_SOCKET
-from orchestra.objects.pods.static_pods import is_ingress_proxy
-from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.daemon.local_store import StoredState
 from orchestra_agent.daemon.parts import AgentParts
-from orchestra_agent.node.data_dir import DELETED_PODS_FOLDER, VPN_CONFIG_FILE, VPN_FOLDER
 from orchestra_agent.runtime.contract import RecoveredState, RuntimeFailure
 from orchestra_agent.volumes.csi.dependencies import RECORDS_FOLDER
 
@@ -41,17 +37,3 @@ async def _resume_docker_socket(parts: AgentParts, pod: core.Pod) -> None:
         await parts.context.open_docker_socket(pod)
     except (RuntimeFailure, OSError) as error:
         parts.context.record(pod, "Warning", "FailedMount", f"Docker's socket is not served: {error}")
-
-
-async def take_over_features(parts: AgentParts, stored: StoredState) -> None:
-    """Resumes the features that have saved state. Call it after `take_over_pods`, and before the session."""
-    data_dir = parts.settings.data_dir
-    if (data_dir / VPN_FOLDER / VPN_CONFIG_FILE).exists():
-        (await parts.vpn.get()).restore()
-    if (data_dir / DELETED_PODS_FOLDER).exists():
-        await parts.kept_logs.get()
-    if stored.ingress or any(is_ingress_proxy(each.pod) for each in parts.registry):
-        (await parts.ingress.get()).route_entries.handle(wire.Orders.FromString(stored.ingress))
-    parts.has_recovered.set()
-    # The first update from a master rewrites the nftables rules, which must then have the published ports.
-    await parts.update_published_ports()

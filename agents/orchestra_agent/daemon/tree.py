@@ -10,13 +10,21 @@ from functools import partial
 
 from orchestra.aio.supervisor import Branch
 from orchestra.objects import volumes
-from orchestra_agent.daemon import reactions
+from orchestra.objects.pods.static_pods import is_ingress_proxy
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.daemon import features, reactions
 from orchestra_agent.daemon.local_store import StoredState
 from orchestra_agent.daemon.parts import AgentParts
-from orchestra_agent.daemon.takeover import take_over_features, take_over_pods
+from orchestra_agent.daemon.takeover import take_over_pods
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.node.data_dir import FAULTS_FOLDER, RESTORES_FOLDER
+from orchestra_agent.node.data_dir import (
+    DELETED_PODS_FOLDER,
+    FAULTS_FOLDER,
+    RESTORES_FOLDER,
+    VPN_CONFIG_FILE,
+    VPN_FOLDER,
+)
 from orchestra_agent.runtime.contract import RecoveredState
 
 _RESTORES_CHECK_SECONDS = 300
@@ -52,7 +60,7 @@ async def start_tree(
     start("store", parts.store.run)
     start("store-services", parts.persistence.store_services)
     start("start-without-master", parts.persistence.start_without_master)
-    await take_over_features(parts, stored)
+    await _take_over_features(parts, stored)
     start("proxy", parts.ingress)
     start("vpn", parts.vpn)
     start("published-ports", parts.published_ports)
@@ -92,6 +100,20 @@ async def start_tree(
         start("metrics", partial(_serve_metrics, parts), restart=False)
 
 
+async def _take_over_features(parts: AgentParts, stored: StoredState) -> None:
+    """Resumes the features that have saved state. Call it after `take_over_pods`, and before the session."""
+    data_dir = parts.settings.data_dir
+    if (data_dir / VPN_FOLDER / VPN_CONFIG_FILE).exists():
+        (await parts.vpn.get()).restore()
+    if (data_dir / DELETED_PODS_FOLDER).exists():
+        await parts.kept_logs.get()
+    if stored.ingress or any(is_ingress_proxy(each.pod) for each in parts.registry):
+        (await parts.ingress.get()).route_entries.handle(wire.Orders.FromString(stored.ingress))
+    parts.has_recovered.set()
+    # The first update from a master rewrites the nftables rules, which must then have the published ports.
+    await parts.update_published_ports()
+
+
 def _network(parts: AgentParts) -> Branch:
     network = parts.network
     is_rootless = netns.pod_network.is_rootless
@@ -104,20 +126,21 @@ def _network(parts: AgentParts) -> Branch:
     start("dns", partial(network.servers.run_dns, parts.session.synced))
     start("dns-flows", network.pods.rules.delete_stale_dns_flows)
     if not is_rootless:
-        start("load-balancers", network.servers.run_announcer)
+        announcer = partial(features.announcer, parts.settings.name, parts.address, network, parts.reporter)
+        start("load-balancers", partial(network.servers.run_announcer, announcer))
     start("fallback", parts.fallback)
     start("port-guards", network.pods.run_port_guards)
     start("recovery", partial(network.recover, label_changed=parts.session.replace_stream))
     start("exposure", network.exposure)
     start("health", network.health_ports.run)
-    start("mesh", network.mesh.node)
+    start("mesh", parts.mesh.node)
     start("component-metrics", parts.component_metrics)
     start("policies", network.policies.enforcer)
     if is_rootless:
         from orchestra_agent.network.rootless.setup import supervise_holder
 
         start("namespace-holder", supervise_holder)
-    start("compose-networks", network.pods.separator)
+    start("compose-networks", parts.compose_networks)
     start_with_layout("rules", network.pods.rules.run)
     start_with_layout("peers", network.routes.watch_kernel)
     start_with_layout("probes", network.routes.check_paths)

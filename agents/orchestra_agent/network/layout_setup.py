@@ -2,6 +2,7 @@
 none.
 """
 
+from collections.abc import Callable
 from dataclasses import replace
 from ipaddress import ip_address
 
@@ -9,7 +10,6 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux.ip import IpNetwork
 from orchestra.objects.pods.network import NO_RANGE
-from orchestra_agent.features.mesh.membership import MeshMembership
 from orchestra_agent.network import devices, prerequisites
 from orchestra_agent.network.addressing.layout import KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
@@ -39,7 +39,7 @@ class LayoutSetup:
         pods: PodLinks,
         servers: NetworkServers,
         firewall: FirewallMonitor,
-        mesh: MeshMembership,
+        encrypted_nodes: Callable[[], set[str]],
         why_unsupported: str,
     ) -> None:
         self._node = node
@@ -50,7 +50,7 @@ class LayoutSetup:
         self._rules = pods.rules
         self._servers = servers
         self._firewall = firewall
-        self._mesh = mesh
+        self._encrypted_nodes = encrypted_nodes
         self.why_unsupported = why_unsupported
         # Why the node has no pod network now. Meaningful only while `pods.layout` is None.
         self.why_no_pod_network = why_unsupported or NO_RANGE
@@ -123,7 +123,7 @@ class LayoutSetup:
     async def _configure_services(self, layout: NetworkLayout, *, sync: bool) -> None:
         """Passes the layout to the DNS server, the announcer and the rules. `sync` writes the rules now."""
         # Only these addresses may send VXLAN packets to this node.
-        encrypted = self._mesh.encrypted_nodes()
+        encrypted = self._encrypted_nodes()
         plain_nodes = (node for node in self._topology.nodes.values() if node.name not in encrypted)
         node_addresses = [ip for ip in map(address_of, plain_nodes) if ip is not None]
         self._firewall.set_nodes(node_addresses)

@@ -20,8 +20,6 @@ from orchestra.base.log import get_logger
 from orchestra.objects.pods.network import HOST, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.features.mesh.context import MeshContext
-from orchestra_agent.features.mesh.membership import MeshMembership
 from orchestra_agent.network import condition, prerequisites
 from orchestra_agent.network.addressing.layout import KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
@@ -73,6 +71,35 @@ class NetworkListener:
     answer_as_witness: Callable[[], bool]
 
 
+class Membership:
+    """A node's place in the mesh, as the rest of its network sees it. This base class is in no mesh."""
+
+    @property
+    def error(self) -> str:
+        """Why this node cannot encrypt the traffic that needs it, or ""."""
+        return ""
+
+    @property
+    def public_keys(self) -> bytes:
+        return b""
+
+    def encrypted_nodes(self) -> set[str]:
+        """Returns the names of the nodes whose pods this node may reach only through the mesh."""
+        return set()
+
+    async def open(self) -> None:
+        """Called once, before `configure`."""
+
+    async def configure(self) -> None:
+        """Brings the mesh in line with the topology and the machine's address."""
+
+    def forget_invitation(self) -> None:
+        """Called when a master has sent the whole topology."""
+
+    def close(self) -> None:
+        """Stops managing the mesh, which stays in the kernel."""
+
+
 class NodeNetwork:
     """The network of one node. Call `open` before its actors start, and `close` after they have stopped."""
 
@@ -86,9 +113,10 @@ class NodeNetwork:
         listener: NetworkListener,
     ) -> None:
         self._node = settings.name
+        self._public_address = settings.public_address
         # The tag makes the names of the node's devices and nftables tables unique, as nodes may share a
         # machine.
-        self._names = KernelNames(tag=SpawnerFiles(settings.data_dir).node_tag())
+        self.names = KernelNames(tag=SpawnerFiles(settings.data_dir).node_tag())
         self._address = address
         self._proxy = proxy
         self._runtime = runtime
@@ -104,7 +132,7 @@ class NodeNetwork:
         self._rules = self.pods.rules
         self._rules.on_error = self._report_condition
         self.firewall = FirewallMonitor(
-            self.pods, self._report_change, lambda event: listener.record_event(None, event)
+            self.pods, self.report_change, lambda event: listener.record_event(None, event)
         )
         self.policies = self.pods.policies
         self.policies.save = listener.save_policies
@@ -121,9 +149,8 @@ class NodeNetwork:
             self.pods.enable_host_namespace()
         # Held while the layout changes, and by the background tasks that need it to stay the same.
         self.layout_lock = asyncio.Lock()
-        # The mesh needs no pod network, because masters may depend on it.
-        mesh_context = MeshContext(settings, self._names, self.topology, address, self._report_change)
-        self.mesh = MeshMembership(mesh_context, self.firewall.accept)
+        # The mesh needs no pod network, because masters may depend on it. Replace it before `open`.
+        self.mesh = Membership()
         peers = PeerRoutes(always_vxlan=self._always_vxlan)
         self.routes = NodeRoutes(
             peers,
@@ -132,22 +159,11 @@ class NodeNetwork:
             self.layout_lock,
             listener.is_connected,
             self._report_condition,
-            self.mesh.encrypted_nodes,
+            self._encrypted_nodes,
             listener.answer_as_witness,
         )
-        self.servers = NetworkServers(
-            self._node,
-            runtime,
-            address,
-            self.catalog,
-            self._rules,
-            listener.record_event,
-            # When another node seems to have become unreachable, the paths are probed at once.
-            on_peer_silent=self.routes.probe_now,
-            docker_pods=self.pods.docker_pods,
-        )
+        self.servers = NetworkServers(runtime, self.catalog, self._rules, self.pods.docker_pods)
         # For the VPN gateway.
-        self.names = self._names
         self.serve_vpn_dns = self.servers.serve_vpn_dns
         self.proxy_link = self.servers.proxy_link
         self.shadowed_ports = ShadowedPortReporter(
@@ -160,13 +176,13 @@ class NodeNetwork:
         self._condition_changed_at = time.time()
         self._setup = LayoutSetup(
             self._node,
-            self._names,
+            self.names,
             address,
             self.topology,
             self.pods,
             self.servers,
             self.firewall,
-            self.mesh,
+            self._encrypted_nodes,
             why_unsupported,
         )
         # Set whenever the setup of the pod network has failed.
@@ -220,6 +236,16 @@ class NodeNetwork:
             self.mesh.error,
         )
 
+    def _encrypted_nodes(self) -> set[str]:
+        return self.mesh.encrypted_nodes()
+
+    def uplink(self) -> wire.Uplink:
+        """Returns what the node reports about its connection."""
+        uplink = wire.Uplink(public_address=self._public_address)
+        uplink.MergeFrom(self._address.uplink)
+        uplink.mesh_keys = self.mesh.public_keys
+        return uplink
+
     def policies_condition(self) -> core.NodeCondition:
         """Returns the Node condition PoliciesEnforced, without its timestamps."""
         why_no_network = self._setup.why_no_pod_network if self.pods.layout is None else ""
@@ -260,10 +286,10 @@ class NodeNetwork:
         """Returns the names of the existing NetworkPolicy tables. Deletes them first if no pod needs them."""
         try:
             if not self._setup.has_inherited_pods:
-                nftables.delete_policy_tables(self._names)
-            if nftables.has_table(0, self._names.compose_table):
+                nftables.delete_policy_tables(self.names)
+            if self.pods.separator is not None and nftables.has_table(0, self.names.compose_table):
                 self.pods.separator.needed.set()
-            return nftables.policy_tables(self._names)
+            return nftables.policy_tables(self.names)
         except OSError as error:
             # The setup of the pod network will fail too, and will report the reason to the user.
             log.debug("cannot look for the tables of network policies", why=error)
@@ -345,8 +371,7 @@ class NodeNetwork:
             task.cancel()
         await self._rules.set_layout(None)
         await self.policies.use(layout=None)
-        if self.mesh.node.actor is not None:
-            self.mesh.node.actor.close()
+        self.mesh.close()
         if remove:
             await self._setup.remove(with_mesh=not keeps_mesh)
 
@@ -355,6 +380,9 @@ class NodeNetwork:
     async def configure(self) -> None:
         """Brings the node's network in line with the current topology and the node's address."""
         self.exposure.update()
+        cluster = self.topology.cluster
+        if cluster.pod_cidrs and cluster.encryption == wire.ClusterNetwork.ENCRYPTION_OFF:
+            self._address.require_masters_family()
         await self.mesh.configure()
         # The health check endpoints listen on the node's address, which may have changed.
         self.health_ports.move(self._address.value)
@@ -426,7 +454,7 @@ class NodeNetwork:
 
     # -- the condition -----------------------------------------------------------------------------
 
-    def _report_change(self) -> None:
+    def report_change(self) -> None:
         self._report_condition()
         # The node's report also has its WireGuard keys, and the condition PortsClosed.
         self._listener.conditions_changed()

@@ -4,11 +4,13 @@ The gateway says which routes each client may use, and the proxy confirms what i
 client through to the proxy only after that confirmation.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 if TYPE_CHECKING:
     from orchestra.pb import routes_v1_pb2 as routes
+    from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, Name
+    from orchestra_agent.network.exposure.clients import Clients
 
 # These three are as in `ingress/haproxy/desired.py`.
 HostKey = tuple[str, str, bool]
@@ -16,6 +18,8 @@ ServicePort = tuple[str, str, int]
 Address = tuple[str, int]
 # A route as KIND/NAMESPACE/NAME, and a request's Service, or None if the proxy responds itself.
 Target = tuple[str, ServicePort | None]
+# Asks upstream DNS.
+Ask = Callable[["DnsQuestion"], Awaitable["DnsAnswer"]]
 # Stands in place of the id of an access that covers all Services.
 UNRESTRICTED: Final = "all"
 
@@ -66,6 +70,10 @@ class NodeRoutes(Protocol):
     revision: int
 
 
+async def _never(*arguments: object) -> bool:
+    return False
+
+
 class ProxyLink:
     """On a node that is no gateway, the callbacks keep their defaults, which do nothing."""
 
@@ -76,9 +84,10 @@ class ProxyLink:
         self.reconfigure: Callable[[], None] = lambda: None
         # None while that is unknown, because the agent has restarted and no master has sent the routes yet.
         self.served: ServedByProxy | None = None
-        # The gateway sets these three. See `vpn/route_guard.py`.
+        # The gateway sets these four. See `features/vpn/route_guard.py`.
         self.restrictions: Callable[[], VpnRestrictions | None] = lambda: None
         self.resolve: Callable[[str, str], RouteName | None] = lambda name, client: None
+        self.leads_to_proxy: Callable[[Name, RouteName, Clients, Ask], Awaitable[bool]] = _never
         self.served_changed: Callable[[], None] = lambda: None
 
     def confirm(self, served: ServedByProxy) -> None:

@@ -9,26 +9,23 @@ import contextlib
 import socket
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from ipaddress import IPv4Network
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from orchestra.aio.waiting import first_of
 from orchestra.linux.ip import Ip
 from orchestra.objects.network.dns_service import DNS_SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter.kernel_services import DNS_SERVER, KernelServices
 from orchestra_agent.network.proxy_link import ProxyLink
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, dns_frontends
-from orchestra_agent.node.address import NodeAddress
-from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.server import dns_sockets
 
 if TYPE_CHECKING:
-    from orchestra_agent.features.load_balancers.announcer import Announcer
+    from orchestra_agent.network.dns.responder import ComposeView
     from orchestra_agent.network.dns.server import DnsServer, QueryObserver
 
 # After the agent starts, DNS queries wait up to this long for the leader to send the Services. Until then the
@@ -37,33 +34,30 @@ if TYPE_CHECKING:
 _INITIAL_SYNC_WAIT_SECONDS: Final = 3.0
 
 
-class NetworkServers:
-    """Runs the DNS server and the LoadBalancer announcer while the node has a pod network.
+class AddressAnnouncer(Protocol):
+    """Attracts the traffic for the addresses of LoadBalancer Services to this node."""
 
-    The announcer calls `on_peer_silent` when another node seems to have become unreachable, so that the agent
-    checks at once whether it can reach the other nodes.
-    """
+    def set_can_serve(self, can_serve: bool) -> None: ...
+    def set_nodes(self, nodes: Mapping[str, wire.NodeNetwork]) -> None: ...
+    def set_pool(self, pool: str | None) -> None: ...
+    async def run(self) -> None: ...
+
+
+class NetworkServers:
+    """Runs the DNS server and the LoadBalancer announcer while the node has a pod network."""
 
     def __init__(
         self,
-        node: str,
         runtime: LocalRuntime,
-        address: NodeAddress,
         catalog: ServiceCatalog,
         rules: KernelServices,
-        record_event: Callable[[core.Service, RecordEvent], None],
-        on_peer_silent: Callable[[], None],
         docker_pods: Mapping[str, list[str]],
     ) -> None:
         # For the DNS server: the namespaces that each pod with Docker options searches, by its address.
         self._docker_pods = docker_pods
-        self._node = node
         self._runtime = runtime
-        self._address = address
         self._catalog = catalog
         self._rules = rules
-        self._record_event = record_event
-        self._on_peer_silent = on_peer_silent
         # The last values for the announcer's setters, kept for when it is created.
         self._can_serve = True
         self._nodes: Mapping[str, wire.NodeNetwork] = {}
@@ -83,7 +77,9 @@ class NetworkServers:
         # On the VPN gateway: the IPv4 range of its clients.
         self._vpn_cidr: IPv4Network | None = None
         self.proxy_link = ProxyLink()
-        self._announcer: Announcer | None = None
+        # Called at the first query of a Compose pod.
+        self.load_compose_view: Callable[[], ComposeView] | None = None
+        self._announcer: AddressAnnouncer | None = None
         self._has_load_balancer = asyncio.Event()
         catalog.subscribe(self._service_changed)
 
@@ -187,12 +183,13 @@ class NetworkServers:
         if self._announcer is not None:
             self._announcer.set_can_serve(can_serve)
 
-    def _is_healthy(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether the Services' healthCheckNodePorts, which the announcer serves, may report success."""
         return self._can_serve and not self._rules.error
 
-    async def run_announcer(self) -> None:
-        await self._run_with_gateway(self._serve_load_balancers)
+    async def run_announcer(self, create: Callable[[], AddressAnnouncer]) -> None:
+        """Runs the announcer. `create` is called when the node first sees a LoadBalancer Service."""
+        await self._run_with_gateway(lambda: self._serve_load_balancers(create))
 
     async def run_dns(self, synced: asyncio.Event) -> None:
         """Serves DNS. `synced` is set once the leader has sent all Services."""
@@ -214,24 +211,19 @@ class NetworkServers:
 
         if self._dns is None:
             self._dns = DnsServer(
-                self._catalog, self._cluster, docker_pods=self._docker_pods, proxy_link=self.proxy_link
+                self._catalog,
+                self._cluster,
+                docker_pods=self._docker_pods,
+                proxy_link=self.proxy_link,
+                load_compose_view=self.load_compose_view,
             )
             self._dns.observer = self._dns_observer
         await self._dns.serve(*await self._dns_sockets(str(self._gateway)))
 
-    async def _serve_load_balancers(self) -> None:
+    async def _serve_load_balancers(self, create: Callable[[], AddressAnnouncer]) -> None:
         await self._has_load_balancer.wait()
-        from orchestra_agent.features.load_balancers.announcer import Announcer
-
         if self._announcer is None:
-            self._announcer = Announcer(
-                self._catalog,
-                self._node,
-                lambda: self._address.value,
-                self._record_event,
-                self._on_peer_silent,
-                self._is_healthy,
-            )
+            self._announcer = create()
             self._announcer.set_can_serve(self._can_serve)
             self._announcer.set_pool(self._load_balancer_pool)
             self._announcer.set_nodes(self._nodes)

@@ -58,8 +58,8 @@ async def wake_all(agent: Agent) -> None:
     features = (
         *(parts.devices.devices, parts.devices.claims, parts.csi, parts.mirrors, parts.long_lease),
         *(parts.kept_logs, parts.loads, parts.sites, parts.ingress, parts.vpn, parts.published_ports),
-        *(parts.component_metrics, parts.network.mesh.node, parts.network.policies.enforcer),
-        *(parts.traffic_probes, parts.faults, parts.docker_sockets, parts.network.pods.separator),
+        *(parts.component_metrics, parts.mesh.node, parts.network.policies.enforcer),
+        *(parts.traffic_probes, parts.faults, parts.docker_sockets, parts.compose_networks),
         *(parts.pod_certificates, parts.node_views, parts.folder_guard),
     )
     for feature in features:

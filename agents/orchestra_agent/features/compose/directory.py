@@ -10,7 +10,13 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.features.compose.networks.names import ServiceNames, is_name_service, names_in
-from orchestra.features.compose.networks.pods import BRIDGE, RUN_PREFIX, service_of
+from orchestra.features.compose.networks.pods import (
+    BRIDGE,
+    INTERNAL_LABEL,
+    RUN_PREFIX,
+    compose_pod_of,
+    service_of,
+)
 from orchestra.features.compose.networks.separation import (
     Attachment,
     ProjectSettings,
@@ -56,6 +62,15 @@ def _container_name(pod: wire.ComposePod, names: ServiceNames, number: int) -> s
         return pod.name
     is_numbered = names.replica_prefix and not pod.is_terminating
     return names.container_name or (f"{names.replica_prefix}-{number}" if is_numbered else pod.name)
+
+
+def local_pod(pod: core.Pod, addresses: Sequence[str], namespaces: list[str]) -> LocalComposePod:
+    """Describes a pod of this node that has addresses of its own."""
+    summary = compose_pod_of(pod)
+    summary.addresses[:] = addresses
+    summary.shares_node_address = summary.is_stopped = False
+    is_internal = INTERNAL_LABEL in pod.metadata.labels
+    return LocalComposePod(summary, namespaces, pod.spec.containers[0].name, is_internal)
 
 
 class ComposeDirectory:

@@ -12,7 +12,6 @@ from ipaddress import ip_address
 from itertools import product
 from typing import Final, NamedTuple
 
-from orchestra.aio.actor import Actor
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
@@ -22,6 +21,7 @@ from orchestra_agent.features.compose.directory import ComposeDirectory
 from orchestra_agent.network.addressing.layout import KernelNames, NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
+from orchestra_agent.network.pod_network.links import NetworkSeparator
 from orchestra_agent.network.policies.sets import SetsConnection
 from orchestra_agent.network.policies.table import NOTHING, SetChange
 from orchestra_agent.network.services.catalog import ServiceCatalog
@@ -101,14 +101,12 @@ def _change(name: str, keys: Iterable[bytes], *, is_added: bool) -> SetChange:
     return SetChange(name, is_added, [(key, NOTHING, b"") for key in keys])
 
 
-class Separator(Actor):
+class Separator(NetworkSeparator):
     """Writes the table. `layout` returns None while the node has no pod network."""
 
     def __init__(self, catalog: ServiceCatalog, layout: Callable[[], NetworkLayout | None]) -> None:
         self._directory = ComposeDirectory(catalog)
         self._layout = layout
-        # Why the last write has failed, or "".
-        self.error = ""
         self._sets: SetsConnection | None = None
         # What was last applied, and the table's content. Both are None if the kernel's state is unknown, and
         # the content also without a table.
@@ -124,7 +122,6 @@ class Separator(Actor):
         self._directory.on_change = self._wake.set
 
     async def sync(self) -> None:
-        """Puts all changes into effect. A failure sets `error`, and `run` tries again."""
         async with self._writing:
             if self._was_modified:
                 self._was_modified = False

@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra_agent.features.drbd.programs import run
+from orchestra_agent.network.netfilter import nftables
+from orchestra_agent.node.user_ids import owns_network
 from orchestra_agent.volumes.failures import VolumeFailure
 
 # Matches the node's ends of the pods' veth pairs, as `network/addressing/layout.py` names them.
@@ -41,6 +43,13 @@ class _Endpoint(NamedTuple):
 def table_name(data_dir: Path) -> str:
     """Returns the name of a node's table. It depends on the path, as several agents may share a machine."""
     return f"orchestra-mirrors-{hashlib.sha256(os.fsencode(data_dir.absolute())).hexdigest()[:8]}"
+
+
+def remove_table(data_dir: Path) -> None:
+    """Blocks. Raises: OSError."""
+    table = table_name(data_dir)
+    if owns_network() and nftables.has_table(0, table):
+        nftables.commit([f"delete table inet {table}"])
 
 
 def _parse_endpoint(text: str) -> _Endpoint:

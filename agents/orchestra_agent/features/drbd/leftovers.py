@@ -18,6 +18,8 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.known_volumes import saved_volumes
 
+# How long containers get to end, before their mirrored volumes are taken away by force.
+_BLOCKED_SECONDS: Final = 5.0
 _TAKE_DOWN_SECONDS: Final = 60.0
 
 
@@ -36,11 +38,13 @@ async def _do_nothing(*arguments: object) -> None:
     """Stands in for the services of a running agent."""
 
 
-async def take_down_copies(data_dir: Path) -> None:
+async def take_down_copies(data_dir: Path, stopping_containers: asyncio.Task[int]) -> None:
     """Removes the node's DRBD resources, loop devices and mounts. Raises: OrchestraError.
 
     It never waits for another node. A process that still uses a volume is killed, even if it is blocked.
     """
+    # A process whose write to a mirrored volume is blocked cannot end until the volume is taken down.
+    await asyncio.wait([stopping_containers], timeout=_BLOCKED_SECONDS)
     services = WorkerServices(
         settings=AgentSettings(name="", masters=(), data_dir=data_dir),
         catalog=VolumeCatalog(),

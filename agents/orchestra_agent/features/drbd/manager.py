@@ -208,10 +208,7 @@ class MirrorManager(MirrorControl):
         await worker.run()
 
     async def shut_down(self, seconds: float) -> None:
-        """Takes all copies from DRBD before the machine shuts down. Call it after the pods have stopped.
-
-        Otherwise the system would unmount them after the network is gone, and wait for blocked writes.
-        """
+        """Without this, the system would unmount the copies after the network is gone, and hang in writes."""
         self._is_shutting_down = True
         for worker in self._workers.values():
             worker.leave()

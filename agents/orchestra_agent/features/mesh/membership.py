@@ -13,7 +13,9 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.features.mesh.context import MeshContext
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import DeviceRange
+from orchestra_agent.network.node_network import Membership, NodeNetwork
 from orchestra_agent.network.services.frontends import parse_ip
+from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.node.data_dir import MESH_FOLDER, MESH_INVITATION_FILE
 from orchestra_agent.node.user_ids import owns_network
 from orchestra_agent.settings import AgentSettings
@@ -50,7 +52,7 @@ def _own_address_in(mesh: "Mesh", name: str) -> str:
     return next((each.local_address for each in mesh.members if each.name == name), "")
 
 
-class MeshMembership:
+class MeshMembership(Membership):
     """The mesh of one node, if there is one."""
 
     def __init__(self, context: MeshContext, accept_in_firewall: AcceptInFirewall) -> None:
@@ -59,6 +61,11 @@ class MeshMembership:
         self._invitation = context.settings.data_dir / MESH_FOLDER / MESH_INVITATION_FILE
         self.node = OnDemand(self._load)
 
+    @classmethod
+    def of(cls, settings: AgentSettings, address: NodeAddress, network: NodeNetwork) -> "MeshMembership":
+        context = MeshContext(settings, network.names, network.topology, address, network.report_change)
+        return cls(context, network.firewall.accept)
+
     def _load(self) -> "Factory[NodeMesh]":
         from orchestra_agent.features.mesh.node_mesh import NodeMesh
 
@@ -66,13 +73,11 @@ class MeshMembership:
 
     @property
     def error(self) -> str:
-        """Why this node cannot encrypt the traffic that needs it, or ""."""
         if not owns_network() and self.encrypted_nodes():
             return "the agent does not run as root"
         return self.node.actor.error if self.node.actor is not None else ""
 
     def encrypted_nodes(self) -> set[str]:
-        """Returns the names of the nodes whose pods this node may reach only through the mesh."""
         topology = self._context.topology
         on_mesh_address = self.node.actor.nodes_on_mesh_address if self.node.actor is not None else ()
         encrypted = topology.encrypted_nodes(self._context.settings.name, on_mesh_address)
@@ -83,15 +88,16 @@ class MeshMembership:
         addresses = {node.name: parse_ip(node.address) for node in topology.nodes.values()}
         return encrypted - {name for name, ip in addresses.items() if ip is None or ip.is_loopback}
 
-    def uplink(self) -> wire.Uplink:
-        """Returns what the node reports about its connection."""
-        uplink = wire.Uplink(public_address=self._context.settings.public_address)
-        uplink.MergeFrom(self._context.address.uplink)
-        uplink.mesh_keys = self.node.actor.public_keys if self.node.actor is not None else b""
-        return uplink
+    @property
+    def public_keys(self) -> bytes:
+        return self.node.actor.public_keys if self.node.actor is not None else b""
+
+    def close(self) -> None:
+        if self.node.actor is not None:
+            self.node.actor.close()
 
     async def open(self) -> None:
-        """Reads the node's invitation, which is newer than its saved topology. Call it before `configure`."""
+        """Reads the node's invitation, which is newer than its saved topology."""
         topology = self._context.topology
         try:
             topology.mesh = await in_thread(self._read_invitation)
@@ -115,15 +121,10 @@ class MeshMembership:
         return encoded
 
     def forget_invitation(self) -> None:
-        """Deletes the invitation, because a master has sent the topology."""
         self._invitation.unlink(missing_ok=True)
 
     async def configure(self) -> None:
-        """Brings the mesh in line with the topology and the machine's address."""
         context = self._context
-        cluster = context.topology.cluster
-        if cluster.pod_cidrs and cluster.encryption == wire.ClusterNetwork.ENCRYPTION_OFF:
-            context.address.require_masters_family()
         if self.node.actor is None and (
             not context.topology.mesh or not owns_network() or context.address.is_on_loopback
         ):

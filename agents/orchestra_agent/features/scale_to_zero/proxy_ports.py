@@ -10,15 +10,15 @@ soon as it is no longer shut.
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from orchestra_agent.features.scale_to_zero.held_connections import ConnectionGate, HeldConnections
 from orchestra_agent.features.scale_to_zero.waker import WAKE_REPEAT_S, ServiceWaker
-from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.datagrams import Send
+from orchestra_agent.network.userspace_proxy.proxy import PortsOf
 
 # The limits on the bytes of held datagrams: for one port, and for all ports.
 PORT_BYTES_MAX = 256 << 10
@@ -55,9 +55,10 @@ class _Datagrams:
 class SleepingPorts:
     """Manages the ports of Services that can sleep. `ports_of` returns the balancers of a Service."""
 
-    def __init__(self, waker: ServiceWaker, ports_of: Callable[[ServiceKey], Iterable[PortBalancer]]) -> None:
+    def __init__(self, waker: ServiceWaker, ports_of: PortsOf) -> None:
         self.held_connections = HeldConnections(waker.wake)
         self._ports_of = ports_of
+        self._gates: dict[PortBalancer, ConnectionGate] = {}
         self._now = asyncio.get_running_loop().time
         # A port has an entry exactly while its delivery task runs. New datagrams then queue behind the rest.
         self._datagrams: dict[PortBalancer, _Datagrams] = {}
@@ -70,23 +71,24 @@ class SleepingPorts:
 
         `sleeps` is whether the Service is scaled to zero now.
         """
-        if port.gate is None:
+        if port not in self._gates:
             # With `waits_for_half_closed`, a client that has sent a FIN stays held, as it may want a reply.
-            port.gate = ConnectionGate(
+            port.gate = self._gates[port] = ConnectionGate(
                 self.held_connections,
                 service="/".join(port.route.service),
                 opened=partial(self._release, port),
                 waits_for_half_closed=True,
             )
         addresses = [(each.host, each.port) for each in port.route.addresses]
-        port.gate.update(is_asleep=sleeps and not addresses, endpoints=addresses)
+        self._gates[port].update(is_asleep=sleeps and not addresses, endpoints=addresses)
         self._release(port)
 
     def forget(self, port: PortBalancer) -> None:
         """Stops holding traffic at a port that was removed, or whose Service can no longer sleep."""
-        if port.gate is not None:
-            port.gate.close()
+        if port in self._gates:
+            self._gates[port].close()
             self._release(port)
+            del self._gates[port]
             port.gate = None
 
     def hold_datagram(self, port: PortBalancer, size: int, send: Send) -> bool:
@@ -103,8 +105,8 @@ class SleepingPorts:
             held.size += size
             self._size += size
         port.used_at = self._now()
-        if port.gate is not None and port.gate.is_asleep:
-            self.held_connections.wake(port.gate.service)
+        if port in self._gates and self._gates[port].is_asleep:
+            self.held_connections.wake(self._gates[port].service)
         return True
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
@@ -126,8 +128,8 @@ class SleepingPorts:
         return idle_ms
 
     def _release(self, port: PortBalancer) -> None:
-        if port.gate is not None and not port.gate.is_shut:
-            port.gate.release()
+        if port in self._gates and not self._gates[port].is_shut:
+            self._gates[port].release()
             if port in self._datagrams:
                 self._datagrams[port].opened.set()
 
@@ -141,9 +143,9 @@ class SleepingPorts:
         while held.queue:
             if held.queue[0].expires_at <= self._now():
                 self._take(held)
-            elif port.gate is not None and port.gate.holds:
+            elif port in self._gates and self._gates[port].holds:
                 # Ask the master to scale up, and ask again every WAKE_REPEAT_S until the gate opens.
-                self.held_connections.wake(port.gate.service)
+                self.held_connections.wake(self._gates[port].service)
                 held.opened.clear()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(WAKE_REPEAT_S):

@@ -26,15 +26,13 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
 from orchestra.objects.volumes import drbd
-from orchestra.objects.volumes.copies import COPY_FOLDER, RECOVERY_FOLDER
+from orchestra.objects.volumes.copies import COPY_FOLDER
 from orchestra.pb import storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
-from orchestra_agent.features.backups.unfinished_restores import recorded
 from orchestra_agent.features.volume_copies.copier_process import Pause, run_copier
 from orchestra_agent.node.pressure import disk_thresholds
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.worker import PodWorker
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folder_names import WORK_SUFFIX
@@ -151,28 +149,15 @@ def check_disk(command: CopyCommand, home: Path, data_dir: Path) -> None:
 
 
 async def run_command(
-    call: StreamCall, encoded: bytes, context: WorkerContext, worker_of: Callable[[str], PodWorker]
+    call: StreamCall,
+    command: CopyCommand,
+    context: WorkerContext,
+    around_copier: Callable[[Path], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext,
 ) -> None:
-    """Waits until an encoded CopyCommand is safe, runs a copier for it, and sends the result on `call`.
+    """Waits until a command is safe, runs a copier for it, and sends the result on `call`.
 
-    Raises: OrchestraError.
+    `around_copier` takes the volume's home. Raises: OrchestraError.
     """
-    command = CopyCommand.FromString(encoded)
-    if command.HasField("host_folder"):
-        from orchestra_agent.features.backups import folder_copies
-
-        await folder_copies.run_command(call, command, context)
-        return
-    if command.files:
-        from orchestra_agent.features.backups import folder_copies
-
-        await folder_copies.create_files(call, command, context)
-        return
-    if command.HasField("mount"):
-        from orchestra_agent.features.backups import mount_copies
-
-        await mount_copies.run_command(call, command, worker_of(command.mount.pod_uid))
-        return
     catalog = context.volumes
     settings = context.settings
 
@@ -213,11 +198,9 @@ async def run_command(
             await asyncio.to_thread(make_home, home, settings.data_dir)
         # The kubelet-style eviction thresholds: the bytes and inodes that the copier must leave free.
         thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()
-        async with contextlib.AsyncExitStack() as stack:
-            if command.verb == CopyCommand.RECOVER:
-                await stack.enter_async_context(recorded(settings.data_dir, home / RECOVERY_FOLDER))
-            pause = stack.enter_context(contextlib.closing(Pause(context, writers)))
-            result = await run_copier(call, home, command, thresholds, pause)
+        async with around_copier(home):
+            with contextlib.closing(Pause(context, writers)) as pause:
+                result = await run_copier(call, home, command, thresholds, pause)
     except asyncio.CancelledError:
         if command.verb == CopyCommand.PUT_PATH:
             await asyncio.to_thread(remove_tree, home / volumes.DATA_FOLDER / WORK_SUFFIX)

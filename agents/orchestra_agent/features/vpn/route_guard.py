@@ -12,7 +12,7 @@ import hashlib
 import socket
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from ipaddress import IPv4Network, ip_address
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.linux.ip import Ip
 from orchestra.linux.netlink import NETFILTER, Netlink
@@ -34,6 +34,7 @@ from orchestra_agent.features.vpn.table import ProxyPort
 from orchestra_agent.network.netfilter import conntrack
 from orchestra_agent.network.proxy_link import (
     UNRESTRICTED,
+    Ask,
     ProxyLink,
     RouteName,
     ServicePort,
@@ -41,6 +42,10 @@ from orchestra_agent.network.proxy_link import (
 )
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import parse_ip
+
+if TYPE_CHECKING:
+    from orchestra_agent.network.dns.messages import Name
+    from orchestra_agent.network.exposure.clients import Clients
 
 _VERSIONS: Final = (4, 6)
 
@@ -112,6 +117,7 @@ class RouteGuard:
         self._used_services: dict[ServiceKey, core.Service | None] = {}
         link.restrictions = self._restrictions
         link.resolve = self._resolve
+        link.leads_to_proxy = _leads_to_proxy
         link.served_changed = changed
         catalog.subscribe(self._service_changed)
 
@@ -307,3 +313,10 @@ def forget_connections(clients: Collection[str], destinations: Collection[str]) 
                 is_tcp = flow.protocol == socket.IPPROTO_TCP
                 if is_tcp and flow.client.host in clients and flow.original_destination.host in destinations:
                     conntrack.delete(deleting, flow)
+
+
+async def _leads_to_proxy(name: "Name", route: RouteName, clients: "Clients", ask: Ask) -> bool:
+    # It needs dnspython, which a gateway loads only at its first query.
+    from orchestra_agent.features.vpn.route_names import leads_to_proxy
+
+    return await leads_to_proxy(name, route, clients, ask)

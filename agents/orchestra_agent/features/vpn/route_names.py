@@ -5,7 +5,7 @@ another machine. Otherwise any namespace could capture its administrators' traff
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Iterable
 from ipaddress import ip_address
 from typing import Final
 
@@ -17,11 +17,9 @@ from orchestra.objects.network.private_hosts import is_private_host
 from orchestra.objects.network.sites import is_dns_name, is_private
 from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, Name, parse_name
 from orchestra_agent.network.exposure.clients import Clients
-from orchestra_agent.network.proxy_link import RouteName
+from orchestra_agent.network.proxy_link import Ask, RouteName
 
 _TYPES: Final = (RdataType.A, RdataType.AAAA)
-
-Ask = Callable[[DnsQuestion], Awaitable[DnsAnswer]]
 
 
 async def leads_to_proxy(name: Name, route: RouteName, clients: Clients, ask: Ask) -> bool:

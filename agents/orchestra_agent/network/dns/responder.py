@@ -8,7 +8,7 @@ settings, the zone or the forwarder's own cache.
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from dns.rcode import Rcode
 from dns.rdataclass import RdataClass
@@ -27,10 +27,9 @@ from orchestra_agent.network.dns.replies import Dependency, ReplyCache
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.zone import Zone, alias_record, answer_outside_zone
 from orchestra_agent.network.proxy_link import ProxyLink, RouteName
-from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.catalog import LocalComposePod, ServiceCatalog, ServiceKey
 
 if TYPE_CHECKING:
-    from orchestra_agent.features.compose.names import ComposeNames
     from orchestra_agent.network.dns.custom_names import CustomNames
 
 # The reply cache's size limit is the first number, plus the second (about one reply) for each Service.
@@ -54,6 +53,19 @@ class _Rewrite(Record):
     data: CNAME
 
 
+class ClientNames(Protocol):
+    """One Compose pod's view of the names."""
+
+    @property
+    def client(self) -> LocalComposePod: ...
+
+    def look_up(self, question: DnsQuestion, zone: Zone, max_records: int) -> DnsAnswer | Name:
+        """Returns the answer, or the name to look up as for any other client."""
+
+
+ComposeView = Callable[[LocalComposePod], ClientNames]
+
+
 class DnsResponder:
     """Answers queries from the cluster's zone, and hands other names to the forwarder.
 
@@ -70,7 +82,7 @@ class DnsResponder:
         settings: DnsServerSettings,
         docker_pods: Mapping[str, list[str]],
         proxy_link: ProxyLink,
-        compose_names: Callable[[str], "ComposeNames | None"],
+        compose_names: Callable[[str], ClientNames | None],
     ) -> None:
         self._compose_names = compose_names
         self._proxy_link = proxy_link
@@ -203,7 +215,7 @@ class DnsResponder:
         return next((each for each in namespaces if self._zone.has_short_name(each, question.name)), "")
 
     def _look_up_for_compose(
-        self, names: "ComposeNames", question: DnsQuestion, max_records: int
+        self, names: ClientNames, question: DnsQuestion, max_records: int
     ) -> tuple[list[Record], DnsAnswer | DnsQuestion, set[Dependency]]:
         """Does what `_look_up_in_zone` does, in a Compose pod's view."""
         found = names.look_up(question, self._zone, max_records)
@@ -284,14 +296,11 @@ class DnsResponder:
         return task
 
     async def _resolve_route(self, question: DnsQuestion, route: RouteName, client: str) -> DnsAnswer:
-        # Only the VPN's gateway needs this module.
-        from orchestra_agent.features.vpn.route_names import leads_to_proxy
-
         async def ask(asked: DnsQuestion) -> DnsAnswer:
             asked = self._routed(asked, asked.name)
             return self._forwarder.cached(asked) or await self._forwarder.resolve(asked, client)
 
-        if await leads_to_proxy(question.name, route, self._catalog.exposure.clients, ask):
+        if await self._proxy_link.leads_to_proxy(question.name, route, self._catalog.exposure.clients, ask):
             return answer_outside_zone(question.name, route.addresses, question.type, len(route.addresses))
         return await ask(question)
 

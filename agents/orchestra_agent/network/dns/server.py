@@ -21,9 +21,7 @@ from orchestra_agent.network.proxy_link import ProxyLink
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 if TYPE_CHECKING:
-    from orchestra_agent.features.compose.directory import ComposeDirectory
-    from orchestra_agent.features.compose.names import ComposeNames
-    from orchestra_agent.network.dns.responder import DnsResponder
+    from orchestra_agent.network.dns.responder import ClientNames, ComposeView, DnsResponder
 
 _DEFAULTS: Final = DnsServerSettings()
 
@@ -49,9 +47,11 @@ class DnsServer:
         settings: DnsServerSettings = _DEFAULTS,
         docker_pods: Mapping[str, list[str]] | None = None,
         proxy_link: ProxyLink | None = None,
+        load_compose_view: "Callable[[], ComposeView] | None" = None,
     ) -> None:
         self._compose_pods = catalog.compose_pods
-        self._compose_directory: ComposeDirectory | None = None
+        self._load_compose_view = load_compose_view
+        self._compose_view: ComposeView | None = None
         self._proxy_link = proxy_link or ProxyLink()
         self._docker_pods = {} if docker_pods is None else docker_pods
         self._catalog = catalog
@@ -120,17 +120,14 @@ class DnsServer:
                 self.observer(query, reply, is_tcp, bool(cached), time.monotonic() - began)
         return reply
 
-    def _compose_names(self, client: str) -> "ComposeNames | None":
+    def _compose_names(self, client: str) -> "ClientNames | None":
         """Returns a client's view of the names if it is a Compose pod."""
         pod = self._compose_pods.local.get(client)
-        if pod is None:
+        if pod is None or self._load_compose_view is None:
             return None
-        from orchestra_agent.features.compose.directory import ComposeDirectory
-        from orchestra_agent.features.compose.names import ComposeNames
-
-        if self._compose_directory is None:
-            self._compose_directory = ComposeDirectory(self._catalog)
-        return ComposeNames(self._compose_directory, pod)
+        if self._compose_view is None:
+            self._compose_view = self._load_compose_view()
+        return self._compose_view(pod)
 
     def _observe_forwarded(self, query: bytes, is_tcp: bool, began: float, task: asyncio.Task[bytes]) -> None:
         if self.observer is not None and not task.cancelled():

@@ -7,12 +7,13 @@ that pair.
 import asyncio
 import os
 import time
+from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import cached_property, partial
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
-from orchestra.aio.actor import Factory, OnDemand
+from orchestra.aio.actor import Actor, OnDemand, actor_of
 from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import host_port
 from orchestra.base.log import get_logger
@@ -43,7 +44,6 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
-    from orchestra_agent.features.compose.separator import Separator
     from orchestra_agent.network.pod_network.host_namespace import HostNamespace
     from orchestra_agent.network.pod_network.port_guards import PortGuards
     from orchestra_agent.network.services.own_names import OwnNames
@@ -62,6 +62,17 @@ OpenNamespace = Callable[[], Awaitable[int]]
 _POD_START_SECONDS = 0.1
 # `wait_for_starts` waits for at most this many such periods.
 _START_PERIODS_MAX = 20
+
+
+class NetworkSeparator(Actor):
+    """Keeps Compose pods apart that share no network."""
+
+    # Why the last write has failed, or "".
+    error = ""
+
+    @abstractmethod
+    async def sync(self) -> None:
+        """Puts all changes into effect. A failure sets `error`, and `run` tries again."""
 
 
 class PodLinks:
@@ -86,7 +97,9 @@ class PodLinks:
         self.on_port_guards: Callable[[PortGuards], None] = lambda guards: None
         self._has_port_guards = asyncio.Event()
         self.compose_pods = self._catalog.compose_pods
-        self.separator = OnDemand(self._load_separator)
+        # Adds a pod to `compose_pods`, given its addresses and the namespaces that it searches.
+        self.join_compose_networks: Callable[[core.Pod, Sequence[str], list[str]], None] = lambda *_: None
+        self.separator: OnDemand[NetworkSeparator] | None = None
         self.loopback = LoopbackExemptions(self.rules)
         # None while the node has no pod network. New pods then run in the node's network namespace.
         self.layout: NetworkLayout | None = None
@@ -125,11 +138,6 @@ class PodLinks:
     def remove_port_guard(self, uid: str) -> None:
         if self.port_guards is not None:
             self.port_guards.remove_pod(uid)
-
-    def _load_separator(self) -> "Factory[Separator]":
-        from orchestra_agent.features.compose.separator import Separator
-
-        return lambda: Separator(self._catalog, lambda: self.layout)
 
     def enable_host_namespace(self) -> None:
         """Makes the node run its hostNetwork pods in a network namespace, wherever its layout allows that."""
@@ -194,7 +202,7 @@ class PodLinks:
     async def forget_addresses(self, addresses: Collection[str]) -> None:
         """Brings the packet filters up to date, and drops the addresses' connections. Raises: OSError."""
         await self.policies.sync()
-        if (separator := self.separator.actor) is not None:
+        if (separator := actor_of(self.separator)) is not None:
             await separator.sync()
             if separator.error:
                 raise OSError(separator.error)

@@ -10,12 +10,9 @@ import asyncio
 import random
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Container, Iterable
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from orchestra_agent.network.services.endpoints import Address, ProxyRoute
-
-if TYPE_CHECKING:
-    from orchestra_agent.features.scale_to_zero.held_connections import ConnectionGate
 
 # How many connections may be waiting for an endpoint at the same time.
 _WAITING_MAX = 1024
@@ -31,6 +28,15 @@ def _weighted_addresses(route: ProxyRoute) -> list[Address]:
 # Takes a client's IP address, an endpoint and a protocol. Returns None if NetworkPolicies forbid the
 # connection, and otherwise its packet mark, or 0.
 Screen = Callable[[str, Address, str], int | None]
+
+
+class Gate(Protocol):
+    @property
+    def holds(self) -> bool:
+        """Whether a new connection has to wait."""
+
+    async def hold(self, transport: asyncio.Transport) -> bool:
+        """Pauses reading, and waits. Returns whether the connection may pass."""
 
 
 class PortBalancer:
@@ -58,7 +64,7 @@ class PortBalancer:
         self._all_answered: dict[Address, asyncio.Future[None]] = {}
         # The remaining fields are set by other modules of the proxy. They are for scale to zero. The gate
         # holds connections until a pod has started. It is None if the Service cannot scale to zero.
-        self.gate: ConnectionGate | None = None
+        self.gate: Gate | None = None
         # True if the Service can scale to zero, and the agent has loaded it from disk at startup and has not
         # yet synced with a master. It may have no pods by now, so connections wait longer for one.
         self.may_be_asleep = False

@@ -17,12 +17,11 @@ that the pod has accepted the connection.
 import asyncio
 import random
 import socket
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from orchestra.pb import core
-from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import (
     Address,
@@ -39,7 +38,6 @@ from orchestra_agent.network.userspace_proxy.unhealthy import UnhealthyEndpoints
 from orchestra_agent.runtime.listening_sockets import SocketProvider
 
 if TYPE_CHECKING:
-    from orchestra_agent.features.scale_to_zero.proxy_ports import SleepingPorts
     from orchestra_agent.network.userspace_proxy.connection import ProxiedConnection
 
 CONNECTIONS_MAX = 4096
@@ -48,6 +46,16 @@ _LAST_ANSWER_S = 1.0
 # How long open connections may take to become idle when the agent shuts down, and how often that is checked.
 _DRAIN_S = 2.0
 _DRAIN_CHECK_S = 0.1
+
+PortsOf = Callable[[ServiceKey], Iterable[PortBalancer]]
+
+
+class Gates(Protocol):
+    """Sets the `gate` of the places whose Services can sleep, and holds their datagrams."""
+
+    def update(self, port: PortBalancer, *, sleeps: bool) -> None: ...
+    def forget(self, port: PortBalancer) -> None: ...
+    def hold_datagram(self, port: PortBalancer, size: int, send: Send) -> bool: ...
 
 
 class NodePortProxy:
@@ -92,19 +100,14 @@ class NodePortProxy:
         self.screen: Screen = lambda client, endpoint, protocol: 0
         self._serves: Callable[[core.Service], bool] = lambda service: True
         self._router: Callable[[ServiceKey], list[ProxyRoute]] | None = None
-        self._waker: ServiceWaker | None = None
-
-    def enable_scale_to_zero(self, waker: ServiceWaker) -> None:
-        """Makes the proxy hold connections to Services that are scaled to zero, and wake those Services."""
-        self._waker = waker
+        # Without it, the proxy holds no connections to Services that are scaled to zero.
+        self.create_gates: Callable[[PortsOf], Gates] | None = None
 
     @cached_property
-    def sleeping(self) -> "SleepingPorts":
-        """Creates and removes the gates. Its module is imported only when a Service first needs one."""
-        from orchestra_agent.features.scale_to_zero.proxy_ports import SleepingPorts
-
-        assert self._waker is not None
-        return SleepingPorts(self._waker, self._balancers_of)
+    def sleeping(self) -> Gates:
+        """Is created when a Service first needs a gate."""
+        assert self.create_gates is not None
+        return self.create_gates(self._balancers_of)
 
     def use_sockets(self, provider: SocketProvider) -> None:
         """Makes the proxy get its listening sockets from `provider`. Call it before the first `sync`."""
@@ -274,7 +277,7 @@ class NodePortProxy:
 
     def _set_gates(self, key: ServiceKey) -> None:
         """Updates the gates of a Service's places, or removes them if it can no longer scale to zero."""
-        can_sleep = self._waker is not None and self.catalog.scales_to_zero(key)
+        can_sleep = self.create_gates is not None and self.catalog.scales_to_zero(key)
         for balancer in self._balancers_of(key):
             # An offline catalog may list endpoints of a Service that has since been scaled to zero.
             balancer.may_be_asleep = can_sleep and self.catalog.offline

@@ -32,7 +32,6 @@ from orchestra_agent.network.addressing.ipam import ComposePod, NoFreeAddress, p
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.pod_network.connection_drain import wait_for_responses
 from orchestra_agent.network.pod_network.host_ports import HostPortTaken, NoFreePort
-from orchestra_agent.network.services.catalog import LocalComposePod
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.checkpoint import addresses_in
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -155,20 +154,11 @@ class NetworkAttachment:
             namespaces = searched_namespaces(self._pod, self._pod_network.domain)
             self._pod_network.docker_pods[self.addresses[0]] = namespaces
             if PROJECT_LABEL in self._pod.metadata.labels:
-                self._join_compose_networks(namespaces)
-
-    def _join_compose_networks(self, namespaces: list[str]) -> None:
-        from orchestra.features.compose.networks.pods import INTERNAL_LABEL, compose_pod_of
-
-        summary = compose_pod_of(self._pod)
-        summary.addresses[:] = self.addresses
-        summary.shares_node_address = summary.is_stopped = False
-        is_internal = INTERNAL_LABEL in self._pod.metadata.labels
-        local = LocalComposePod(summary, namespaces, self._pod.spec.containers[0].name, is_internal)
-        self._pod_network.compose_pods.add_local(local)
-        self._pod_network.separator.needed.set()
+                self._pod_network.join_compose_networks(self._pod, self.addresses, namespaces)
 
     async def _separate_compose_networks(self) -> None:
+        if self._pod_network.separator is None:
+            return
         separator = await self._pod_network.separator.get()
         await separator.sync()
         if separator.error:

@@ -4,13 +4,12 @@ import asyncio
 from functools import cached_property
 from typing import TYPE_CHECKING, Protocol
 
-from orchestra.aio.actor import OnDemand
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.server.monitoring.rates import UsageSnapshot, rates
 
 if TYPE_CHECKING:
-    from orchestra_agent.features.ingress.manager import IngressManager
+    from orchestra.aio.prometheus import Metrics
     from orchestra_agent.masters.identity.node_identity import NodeIdentity
     from orchestra_agent.pods.context import WorkerContext
     from orchestra_agent.pods.managers.evictions import EvictionManager
@@ -30,9 +29,10 @@ class MeteredParts(Protocol):
     context: "WorkerContext"
     evictions: "EvictionManager"
     identity: "NodeIdentity"
-    ingress: "OnDemand[IngressManager]"
     pod_meter: "PodMeter"
     registry: "PodRegistry"
+
+    def add_feature_metrics(self, metrics: "Metrics") -> None: ...
 
 
 class PodMeter:

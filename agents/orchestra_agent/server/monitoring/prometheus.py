@@ -43,9 +43,7 @@ async def agent_metrics(parts: "MeteredParts", *, with_usage: bool) -> Metrics:
     await _add_volumes(metrics, parts)
     if with_usage:
         await _add_usage(metrics, parts)
-    # The counters of the node's proxy, if it runs one.
-    if parts.ingress.actor is not None:
-        parts.ingress.actor.monitor.add_metrics(metrics)
+    parts.add_feature_metrics(metrics)
     if (certificates := actor_of(parts.context.certificates)) is not None:
         certificates.add_metrics(metrics)
     add_build_info(metrics)

@@ -11,11 +11,10 @@ Unless a request has a field that asks for something else, such as `actors`, its
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from orchestra.aio.actor import OnDemand
 from orchestra.aio.actor_reports import actors_report
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.supervisor import ActorStatus
@@ -28,19 +27,18 @@ from orchestra_agent.server.monitoring.metering import MeteredParts
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
-    from orchestra_agent.features.chaos.traffic_probes.runner import ProbeRunner
-    from orchestra_agent.features.vpn.gateway import VpnGateway
     from orchestra_agent.server.monitoring.history_readings import HistoryMeter
 
 log = get_logger("agent")
 
 _PUSH_TIMEOUT_S: Final = 5.0
 
+# Fills in the report and returns True, if the request is for an optional feature.
+AskFeatures = Callable[[wire.Measure, wire.UsageReport], Awaitable[bool]]
+
 
 class ReportedParts(MeteredParts, Protocol):
     network: NodeNetwork
-    traffic_probes: "OnDemand[ProbeRunner]"
-    vpn: "OnDemand[VpnGateway]"
 
 
 class UsageReporter:
@@ -51,13 +49,15 @@ class UsageReporter:
         # Their number needs no limit, because a master merges concurrent identical requests into one.
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def answer(self, request: wire.Measure, stub: "AgentsAsyncStub") -> None:
+    def answer(self, request: wire.Measure, stub: "AgentsAsyncStub", ask_features: AskFeatures) -> None:
         """Starts a task that measures, and sends the result to the master in a separate PushUsage call."""
-        task = asyncio.get_running_loop().create_task(self._answer(request, stub), name="usage")
+        task = asyncio.get_running_loop().create_task(self._answer(request, stub, ask_features), name="usage")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _answer(self, request: wire.Measure, stub: "AgentsAsyncStub") -> None:
+    async def _answer(
+        self, request: wire.Measure, stub: "AgentsAsyncStub", ask_features: AskFeatures
+    ) -> None:
         parts = self._parts
         meter = parts.pod_meter
         try:
@@ -74,19 +74,10 @@ class UsageReporter:
             elif request.HasField("deleted_pods"):
                 if (archiver := parts.context.log_archiver()) is not None:
                     report.deleted_pods.extend(await archiver.find(request.deleted_pods))
-            elif request.vpn:
-                report.vpn = (await (await parts.vpn.get()).state()).SerializeToString()
-            elif request.HasField("probe"):
-                report.probe.CopyFrom(await (await parts.traffic_probes.get()).answer(request.probe))
             elif request.volumes:
                 report.volumes.extend(await meter.volumes.usage_of(request.volumes))
-            elif request.mesh:
-                mesh = parts.network.mesh.node.actor
-                report.mesh = b"" if mesh is None else await mesh.state(parts.network.routes.find_silent)
-            elif request.HasField("routes"):
-                report.routes.SetInParent()
-                if (ingress := parts.ingress.actor) is not None:
-                    report.routes.CopyFrom(ingress.monitor.report(request.routes))
+            elif await ask_features(request, report):
+                pass
             elif request.detail == metrics.EXPOSITION:
                 from orchestra_agent.server.monitoring.prometheus import agent_metrics
 

@@ -39,7 +39,8 @@ class StreamServer:
     """Runs a task for each stream.
 
     `find_worker` returns the worker for a pod's uid, or None. `send_page` answers a request for a page of the
-    kubelet's API. `execute_fault` answers an encoded command about a fault.
+    kubelet's API. `execute_fault` answers an encoded command about a fault, and `copy_volume` runs an
+    encoded command that copies a volume.
     """
 
     def __init__(
@@ -49,7 +50,11 @@ class StreamServer:
         context: Callable[[], WorkerContext],
         send_page: Callable[[StreamCall, streams.KubeletRequest], Awaitable[None]],
         execute_fault: Callable[[bytes], Awaitable[bytes]],
+        copy_volume: Callable[
+            [StreamCall, bytes, WorkerContext, Callable[[str], PodWorker]], Awaitable[None]
+        ],
     ) -> None:
+        self._copy_volume = copy_volume
         self._execute_fault = execute_fault
         self._send_page = send_page
         self._images = images
@@ -155,9 +160,7 @@ class StreamServer:
             return
         # `copy` is a serialized command for a volume copy, and is empty for other streams.
         if message.open_stream.copy:
-            from orchestra_agent.features.volume_copies import streams as volume_copies
-
-            await volume_copies.run_command(call, message.open_stream.copy, self._context(), self._pod)
+            await self._copy_volume(call, message.open_stream.copy, self._context(), self._pod)
             return
         if message.open_stream.HasField("fault"):
             await call.send(data=await self._execute_fault(message.open_stream.fault))

@@ -1,4 +1,4 @@
-"""The interface through which pods' claims and the provisioner reach the manager of mirrored volumes."""
+"""The interface through which the rest of the agent reaches the manager of mirrored volumes."""
 
 from abc import abstractmethod
 
@@ -14,3 +14,7 @@ class MirrorControl(Actor):
     @abstractmethod
     async def take_down(self, volume: storage.PersistentVolume) -> None:
         """Takes a volume's copy from DRBD, so that its files can be erased."""
+
+    @abstractmethod
+    async def shut_down(self, seconds: float) -> None:
+        """Takes all copies from DRBD before the machine shuts down. Call it after the pods have stopped."""

@@ -15,9 +15,9 @@ from orchestra.pb.restic_v1_pb2 import ResticTask
 from orchestra_agent.features.drbd.copy_files import CopyFiles
 from orchestra_agent.features.drbd.mounter import Mounter
 from orchestra_agent.features.drbd.resource import Resource
+from orchestra_agent.features.volume_copies.copier.__main__ import run_command
 from orchestra_agent.features.volume_copies.copier.frames import FrameStream
 from orchestra_agent.features.volume_copies.copier.tree import opened
-from orchestra_agent.features.volume_copies.copier.verbs import run_command
 from tests.integration.features.backups.agent.repositories import Repository
 from tests.integration.features.backups.restic_clusters import remove_restic
 from tests.needs import needs

@@ -20,16 +20,26 @@ import resource
 import signal
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.pb.copies_v1_pb2 import CopyCommand
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
+from orchestra_agent.features.backups.copier import verbs as backup_verbs
+from orchestra_agent.features.volume_copies.copier import verbs
 from orchestra_agent.features.volume_copies.copier.frames import FrameStream
+from orchestra_agent.features.volume_copies.copier.live.policy import Pause
 from orchestra_agent.features.volume_copies.copier.pause import paused
-from orchestra_agent.features.volume_copies.copier.verbs import run_command
 
 _PR_SET_PDEATHSIG = 1
+
+
+def run_command(
+    command: CopyCommand, path: Path, frames: FrameStream, pause: Pause, thresholds: Sequence[int] = ()
+) -> CopyResult:
+    if (result := backup_verbs.run_command(command, path, frames, pause, thresholds)) is not None:
+        return result
+    return verbs.run_command(command, path, frames, pause, thresholds)
 
 
 def main(volume_directory: str, lock: str, descriptor: str, command: str, *thresholds: str) -> None:

@@ -6,9 +6,6 @@ folder" has the live data that pods mount. The verbs are:
     SEND, RECEIVE   send the folder `source` to another node, and receive a folder from one
     COPY            run a SEND and its RECEIVE on this node
     EXPORT, IMPORT  send a folder to a backup, and receive it from one
-    BACK_UP         add the data folder to a restic repository (see `features/backups/copier/restic.py`)
-    RECOVER         restore the folder `target` from such a repository
-    PUT_PATH        restore one path into the data folder (see `features/backups/copier/single_path.py`)
     INSTALL         rename the data folder, if any, to `target`, and make `source` the data folder. The field
                     `task` is an idempotency key: repeating a finished INSTALL changes nothing.
     RETIRE          rename the data folder to `target`
@@ -16,8 +13,9 @@ folder" has the live data that pods mount. The verbs are:
     CHECK           fail if the data folder is missing
     LOOK            report whether the data folder exists
 
-Two more verbs are for mirrored volumes (see `drbd_volumes.py`). INSTALL_MIRRORED is their INSTALL, and
-MEASURE reports how large one must be for the files in the data folder.
+BACK_UP, RECOVER and PUT_PATH belong to backups. Two more verbs are for mirrored volumes (see
+`drbd_volumes.py`). INSTALL_MIRRORED is their INSTALL, and MEASURE reports how large one must be for the files
+in the data folder.
 
 A transfer is received into the folder `draft`, which then becomes the command's `target`.
 
@@ -32,15 +30,9 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes import DATA_FOLDER
-from orchestra.objects.volumes.copies import (
-    RECOVERY_FOLDER,
-    RESTORED_FOLDER,
-    SINGLE_USE_PREFIX,
-    STAGING_FOLDER,
-)
+from orchestra.objects.volumes.copies import RESTORED_FOLDER, SINGLE_USE_PREFIX
 from orchestra.objects.volumes.drbd import MIRRORED_DATA_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
-from orchestra_agent.features.backups.copier.resuming import LastRestore
 from orchestra_agent.features.volume_copies.copier import drbd_volumes
 from orchestra_agent.features.volume_copies.copier.frames import FrameStream
 from orchestra_agent.features.volume_copies.copier.home import VolumeHome
@@ -65,10 +57,6 @@ def run_command(
     volume's pods. `thresholds` are the free bytes and inodes below which the node evicts pods. A received
     copy must leave that much free.
     """
-    if command.HasField("host_folder") or command.HasField("mount"):
-        from orchestra_agent.features.backups.copier import host_folder
-
-        return host_folder.run_command(command, path, frames, copy_policy(command, pause), thresholds)
     if command.verb == CopyCommand.LOOK:
         return CopyResult(kept=(path / DATA_FOLDER).is_dir())
     if not path.is_dir():
@@ -76,8 +64,6 @@ def run_command(
             return CopyResult()
         raise OrchestraError(f"{path} is missing")
     home = VolumeHome(path, thresholds)
-    if command.verb in (CopyCommand.BACK_UP, CopyCommand.RECOVER):
-        return _run_restic(command, home, path, frames, pause)
     with home.locked():
         match command.verb:
             case CopyCommand.SEND:
@@ -90,10 +76,6 @@ def run_command(
                 home.drop_draft()
                 _receive(command, home, frames.replaying())
                 home.note_excludes(home.folder(command.target), command.excludes)
-            case CopyCommand.PUT_PATH:
-                from orchestra_agent.features.backups.copier.single_path import put_path
-
-                return put_path(home.existing(DATA_FOLDER), command.path, frames, thresholds)
             case CopyCommand.COPY:
                 return _copy(command, home, pause)
             case CopyCommand.INSTALL:
@@ -131,33 +113,6 @@ def copy_policy(command: CopyCommand, pause: Pause | None) -> CopyPolicy:
         # The restore of a single path works inside the volume.
         excludes=[*command.excludes, f"/{WORK_SUFFIX}"] if is_backup else list(command.excludes),
     )
-
-
-def _run_restic(
-    command: CopyCommand, home: VolumeHome, path: Path, frames: FrameStream, pause: Pause
-) -> CopyResult:
-    from orchestra_agent.features.backups.copier import restic
-
-    if command.verb == CopyCommand.BACK_UP:
-        source = home.existing(command.source)
-        return restic.back_up(
-            source, path / STAGING_FOLDER, frames, home.disk_budget, copy_policy(command, pause)
-        )
-    result = CopyResult()
-    last = LastRestore(path / DATA_FOLDER, path / STAGING_FOLDER)
-    works = {Path(): path / RECOVERY_FOLDER}
-    with (
-        restic.recovered_on_disks(works, (), frames, home.disk_budget.thresholds, result, last) as restored,
-        home.locked(),
-    ):
-        files = restored[Path()]
-        if not files.is_dir():
-            raise OrchestraError("the restic snapshot has a file instead of a folder")
-        home.drop_draft()
-        files.rename(home.draft)
-        home.commit_draft(command.target)
-        home.note_excludes(home.folder(command.target), command.excludes)
-    return result
 
 
 def _send(command: CopyCommand, home: VolumeHome, frames: FrameStream, pause: Pause) -> CopyResult:

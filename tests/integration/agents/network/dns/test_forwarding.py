@@ -6,6 +6,7 @@ import dns.flags
 import dns.message
 import pytest
 
+from orchestra_agent.features.vpn.route_names import leads_to_proxy
 from orchestra_agent.network.dns.cache import CACHE_BYTES_MAX, AnswerCache
 from orchestra_agent.network.dns.messages import DnsQuestion, decode
 from orchestra_agent.network.proxy_link import RouteName
@@ -51,6 +52,7 @@ async def test_only_a_vpn_client_gets_the_proxys_address_for_a_route(stage, usua
     laptop = "127.0.9.7"
     route = RouteName((bytes([10, 94, 0, 1]),), is_private=True)
     stage.proxy_link.resolve = lambda name, client: route if client == laptop else RouteName()
+    stage.proxy_link.leads_to_proxy = leads_to_proxy
     stage.first.says(f"A {usual}")
     # All clients share the cache of replies, which the second round would fill.
     for _ in range(3):

@@ -13,7 +13,7 @@ from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra_agent.features.scale_to_zero.held_connections import HELD_PER_SERVICE_MAX
-from orchestra_agent.features.scale_to_zero.proxy_ports import OVERHEAD_BYTES, PORT_BYTES_MAX
+from orchestra_agent.features.scale_to_zero.proxy_ports import OVERHEAD_BYTES, PORT_BYTES_MAX, SleepingPorts
 from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
@@ -30,7 +30,7 @@ class SleepyNode(Node):
         super().__init__()
         self.outbox, self.port, self.node_port = AgentOutbox(asyncio.Event()), free_port(), free_port()
         self.sleepers = ServiceWaker(self.proxy.catalog, self.outbox)
-        self.proxy.enable_scale_to_zero(self.sleepers)
+        self.proxy.create_gates = lambda ports_of: SleepingPorts(self.sleepers, ports_of)
         self.room = self.proxy.sleeping.held_connections
 
     async def web(self, endpoint=None, *, protocol="TCP", wakes=True, **spec) -> tuple[str, int]:

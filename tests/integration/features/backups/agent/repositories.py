@@ -15,8 +15,8 @@ from orchestra.features.backups.control.restic.gateway import Access, Gateway
 from orchestra.features.backups.restic.keys import Key, Password, file_name, temporary_key
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.restic_v1_pb2 import ResticTask, RestRequest
+from orchestra_agent.features.volume_copies.copier.__main__ import run_command
 from orchestra_agent.features.volume_copies.copier.frames import FrameStream, Interrupted
-from orchestra_agent.features.volume_copies.copier.verbs import run_command
 from orchestra_agent.node.tree_removal import remove_tree
 
 
