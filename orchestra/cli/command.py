@@ -1,13 +1,13 @@
 """The definition of a command of the `orchestra` command line, and the formatting of its help.
 
-Each verb's module lists its commands in a tuple `COMMANDS`, where `table.py` looks them up.
+`table.py` gets each verb's commands from the verb's module.
 """
 
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.flags import GLOBAL_FLAGS, Flag, split_verb
+from orchestra.cli.flags import GLOBAL_FLAGS, Flag, ParsedArguments, split_verb
 from orchestra.cli.session import Session
 
 
@@ -43,6 +43,8 @@ class Command(NamedTuple):
     names_fleet: bool = False
     # For a group whose command lines follow another program's syntax: rewrites the words after its name.
     normalize_arguments: Callable[["Command", list[str]], list[str]] | None = None
+    # For a shell's completion: returns the candidates for the next argument, given the command line so far.
+    complete_argument: Callable[[ParsedArguments], Sequence[str]] | None = None
 
     def help(self) -> str:
         """The text of --help."""

@@ -3,10 +3,17 @@
 Every import of a verb or a feature is inside a function, so that a command line loads only what it runs.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from orchestra.cli.command import Command, find_subcommand, unknown_command
 from orchestra.cli.flags import GLOBAL_FLAGS, split_verb
+from orchestra.cli.session import Session
+
+if TYPE_CHECKING:
+    from orchestra.cli.resources.changes import ChangePrinter
+    from orchestra.cli.resources.files import ComposeFileGiven
+    from orchestra.objects.kinds import ApiObject
 
 # The headings of `orchestra --help`, with their verbs. The summaries are here so that it imports no verb.
 GROUPS = {
@@ -120,6 +127,55 @@ def find_command(arguments: Sequence[str]) -> tuple[Command, list[str]]:
 def _extended_verb(verb: str) -> Sequence[Command]:
     """Imports a verb of the core that needs something from this table, such as a feature's functions."""
     match verb:
+        case "apply":
+            from orchestra.cli.verbs import apply
+
+            return [apply.command(_apply_project)]
+        case "delete":
+            from orchestra.cli.verbs import delete
+
+            return [delete.command(_delete_project)]
+        case "diff":
+            from orchestra.cli.verbs import diff
+
+            return [diff.command(_diff_project)]
+        case "describe":
+            from orchestra.cli.verbs import describe
+
+            return [describe.command(_description_hint)]
+        case "wait":
+            from orchestra.cli.verbs import wait
+
+            return [wait.command(_scheduling_hint)]
+        case "rollout":
+            from orchestra.cli.verbs import rollout
+            from orchestra.features.diagnosis.commands.explanations import hints
+
+            return [rollout.command(hints)]
+        case "certificate":
+            from orchestra.cli.verbs import certificate
+            from orchestra.features.ingress.commands import certificate_dns, https_certificates
+
+            return [certificate.command(*certificate_dns.COMMANDS, *https_certificates.COMMANDS)]
+        case "expose":
+            from orchestra.cli.verbs import expose
+
+            return [expose.command(_expose_with_host)]
+        case "logs":
+            from orchestra.cli.verbs import logs
+            from orchestra.features.ingress.commands.arguments import route_log
+
+            return [logs.command(route_log)]
+        case "top":
+            from orchestra.cli.verbs import top
+            from orchestra.features.ingress.commands.arguments import route_top
+
+            return [top.command(route_top)]
+        case "image":
+            from orchestra.cli.verbs import image
+            from orchestra.features.registry.commands.image_archives import LOAD_COMMAND, SAVE_COMMAND
+
+            return [image.command(SAVE_COMMAND, LOAD_COMMAND)]
         case "completion" | "__complete":
             from orchestra.cli.verbs import completion
 
@@ -138,16 +194,12 @@ def _core_verb(verb: str) -> Sequence[Command]:
             from orchestra.cli.verbs.actors import COMMANDS
         case "api-resources" | "api-versions":
             from orchestra.cli.verbs.api_resources import COMMANDS
-        case "apply":
-            from orchestra.cli.verbs.apply import COMMANDS
         case "attach":
             from orchestra.cli.verbs.attach import COMMANDS
         case "auth":
             from orchestra.cli.verbs.auth import COMMANDS
         case "autoscale":
             from orchestra.cli.verbs.autoscale import COMMANDS
-        case "certificate":
-            from orchestra.cli.verbs.certificate import COMMANDS
         case "cluster":
             from orchestra.cli.verbs.cluster import COMMANDS
         case "cluster-info":
@@ -164,12 +216,6 @@ def _core_verb(verb: str) -> Sequence[Command]:
             from orchestra.cli.verbs.credentials import COMMANDS
         case "debug":
             from orchestra.cli.verbs.debug import COMMANDS
-        case "delete":
-            from orchestra.cli.verbs.delete import COMMANDS
-        case "describe":
-            from orchestra.cli.verbs.describe import COMMANDS
-        case "diff":
-            from orchestra.cli.verbs.diff import COMMANDS
         case "down":
             from orchestra.cli.verbs.down import COMMANDS
         case "edit":
@@ -182,22 +228,16 @@ def _core_verb(verb: str) -> Sequence[Command]:
             from orchestra.cli.verbs.exec import COMMANDS
         case "explain":
             from orchestra.cli.verbs.explain import COMMANDS
-        case "expose":
-            from orchestra.cli.verbs.expose import COMMANDS
         case "exposure":
             from orchestra.cli.verbs.exposure import COMMANDS
         case "fleet":
             from orchestra.cli.verbs.fleet import COMMANDS
         case "get":
             from orchestra.cli.verbs.get import COMMANDS
-        case "image":
-            from orchestra.cli.verbs.image import COMMANDS
         case "install" | "uninstall":
             from orchestra.cli.verbs.install import COMMANDS
         case "label" | "annotate":
             from orchestra.cli.verbs.label import COMMANDS
-        case "logs":
-            from orchestra.cli.verbs.logs import COMMANDS
         case "member":
             from orchestra.cli.verbs.member import COMMANDS
         case "patch":
@@ -206,8 +246,6 @@ def _core_verb(verb: str) -> Sequence[Command]:
             from orchestra.cli.verbs.port_forward import COMMANDS
         case "replace":
             from orchestra.cli.verbs.replace import COMMANDS
-        case "rollout":
-            from orchestra.cli.verbs.rollout import COMMANDS
         case "run":
             from orchestra.cli.verbs.run import COMMANDS
         case "scale":
@@ -218,14 +256,10 @@ def _core_verb(verb: str) -> Sequence[Command]:
             from orchestra.cli.verbs.set import COMMANDS
         case "taint":
             from orchestra.cli.verbs.taint import COMMANDS
-        case "top":
-            from orchestra.cli.verbs.top import COMMANDS
         case "up":
             from orchestra.cli.verbs.up import COMMANDS
         case "version":
             from orchestra.cli.verbs.version import COMMANDS
-        case "wait":
-            from orchestra.cli.verbs.wait import COMMANDS
     return COMMANDS
 
 
@@ -271,3 +305,42 @@ def _feature_verb(verb: str) -> Sequence[Command]:
         case "vpn":
             from orchestra.features.vpn.commands.vpn import COMMANDS
     return COMMANDS
+
+
+# The functions below import a feature only when a verb of the core calls them.
+
+
+async def _apply_project(session: Session, given: "ComposeFileGiven") -> int:
+    from orchestra.features.compose.commands.file_verbs import apply_project
+
+    return await apply_project(session, given)
+
+
+async def _delete_project(session: Session, given: "ComposeFileGiven", grace_seconds: int | None) -> int:
+    from orchestra.features.compose.commands.file_verbs import delete_project
+
+    return await delete_project(session, given, grace_seconds)
+
+
+async def _diff_project(session: Session, given: "ComposeFileGiven") -> list[tuple[str, str, str]]:
+    from orchestra.features.compose.commands.file_verbs import diff_project
+
+    return await diff_project(session, given)
+
+
+async def _description_hint(session: Session, obj: "ApiObject") -> list[str]:
+    from orchestra.features.diagnosis.commands.explanations.hints import description_hint
+
+    return await description_hint(session, obj)
+
+
+async def _scheduling_hint(session: Session, obj: "ApiObject") -> list[str]:
+    from orchestra.features.diagnosis.commands.explanations.hints import scheduling_hint
+
+    return await scheduling_hint(session, obj)
+
+
+async def _expose_with_host(session: Session, changes: "ChangePrinter", selector: Mapping[str, str]) -> int:
+    from orchestra.features.ingress.commands.expose_host import expose_with_host
+
+    return await expose_with_host(session, changes, selector)

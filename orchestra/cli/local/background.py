@@ -11,15 +11,17 @@ import asyncio
 import json
 import sys
 import time
+from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 
 from orchestra.aio.lifetime import run_until_stopped
+from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
 from orchestra.cli.invocation import report_error
 from orchestra.cli.local.cluster_flags import ClusterFlags, create_cluster
 from orchestra.cli.local.progress import ProgressPrinter
-from orchestra.cli.local.supervising import record_cluster, run_and_report, supervise
+from orchestra.cli.local.supervising import record_cluster, run_and_report
 from orchestra.features.ingress.hosts.haproxy_provider import HAProxyProvider
 
 
@@ -28,9 +30,22 @@ async def _run(data_dir: Path, verbosity: int, flags: ClusterFlags, stop: asynci
     started_at = time.time()
     cluster = create_cluster(flags, data_dir, verbosity=verbosity, report=progress.say)
 
-    async def work(haproxy: HAProxyProvider) -> None:
+    async def provide_haproxy() -> None:
+        from orchestra.client import Client, Credentials
+
+        # Empty credentials suffice: a master trusts local connections from the Unix user that it runs as.
+        async with (
+            aclosing(HAProxyProvider(progress.say)) as haproxy,
+            Client(cluster.server, credentials=Credentials()) as client,
+        ):
+            await haproxy.run(client)
+
+    async def work() -> None:
         record_cluster(cluster, flags, started_at, is_detached=True)
-        await supervise(cluster, haproxy, stop)
+        await first_of(stop.wait(), cluster.failed.wait(), provide_haproxy())
+        # So many masters have failed to start that the others cannot run the cluster.
+        if cluster.failed.is_set():
+            raise cluster.start_error()
 
     return await run_and_report(cluster, progress, work)
 

@@ -7,7 +7,7 @@ the commands that point the `orchestra` CLI and kubectl at this cluster's master
 import os
 import shlex
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,8 +17,6 @@ from orchestra.cli.no_cluster import down_command, own_command
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import DEFAULT_SERVER
 from orchestra.client.waiting.readiness import pod_network_obstacle
-from orchestra.features.dashboard.commands.relay import sign_in_link
-from orchestra.features.published_ports.commands import port_lines
 from orchestra.hosts.local.readiness import serving_nodes
 from orchestra.hosts.local.records import ClusterRecord
 from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject
@@ -30,9 +28,14 @@ from orchestra.pb import core
 if TYPE_CHECKING:
     from orchestra.client import Client
 
+# Yields where the published ports of a Service answer.
+_PortLines = Callable[[core.Service], Iterable[str]]
 
-async def print_state(client: "Client", cluster: ClusterRecord, ingress_url_lines: Sequence[str]) -> None:
-    """Prints the whole summary. `ingress_url_lines` has the URLs that Ingresses serve, ready to print."""
+
+async def print_objects(
+    client: "Client", cluster: ClusterRecord, port_lines: _PortLines = lambda _: ()
+) -> None:
+    """Prints the first part of the summary: the tables, and the URLs of the Services."""
     from orchestra.cli.printing.tables import TableOptions, TablePrinter
     from orchestra.objects.network.dns_service import is_served_by_nodes
 
@@ -50,13 +53,15 @@ async def print_state(client: "Client", cluster: ClusterRecord, ingress_url_line
     has_cluster_ips = not os.geteuid() and not await pod_network_obstacle(client)
     for service in services:
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
-        for line in _service_url_lines(service, nodes, has_cluster_ips=has_cluster_ips):
+        for line in _service_url_lines(service, nodes, port_lines, has_cluster_ips=has_cluster_ips):
             print(line)
+
+
+def print_instructions(cluster: ClusterRecord, url_lines: Sequence[str]) -> None:
+    """Prints the rest of the summary: `url_lines`, and how to point commands at the cluster."""
     first_server = cluster.server.partition(",")[0]
-    sign_in_code = (await client.create_session()).code
-    link = sign_in_link(f"http://{first_server}/dashboard/", sign_in_code)
     instructions = how_to_reach(cluster.server, cluster.data_dir, os.environ, is_detached=cluster.is_detached)
-    print("\n".join([*ingress_url_lines, f"to see it in a browser: {link}", *instructions]))
+    print("\n".join([*url_lines, *instructions]))
     # Without --server, the command below would use the configured server, or else the default address.
     needs_server_flag = resolve_settings().is_server_configured or first_server != DEFAULT_SERVER
     flag = f" --server={first_server}" if needs_server_flag else ""
@@ -64,7 +69,7 @@ async def print_state(client: "Client", cluster: ClusterRecord, ingress_url_line
 
 
 def _service_url_lines(
-    service: core.Service, nodes: Sequence[str], *, has_cluster_ips: bool
+    service: core.Service, nodes: Sequence[str], port_lines: _PortLines, *, has_cluster_ips: bool
 ) -> Iterator[str]:
     """Yields a line with URLs for each port of a Service that this machine can reach.
 
@@ -80,7 +85,7 @@ def _service_url_lines(
         if condition is not None and condition.status != "True":
             yield f"{name} does not answer at all its ports: {condition.message}"
         else:
-            yield from port_lines(service, is_local=True)
+            yield from port_lines(service)
         return
     for port in spec.ports:
         endpoints = [(node, port.nodePort) for node in nodes if port.nodePort]

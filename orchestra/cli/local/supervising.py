@@ -1,17 +1,13 @@
-"""Records, supervises and stops a local cluster, in the parent process of its masters and agents."""
+"""Records, runs and stops a local cluster, in the parent process of its masters and agents."""
 
-import asyncio
 import os
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import aclosing
 
-from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError, Reported
 from orchestra.base.log import get_logger
 from orchestra.cli.kubeconfig.locations import paths_with_orchestra_entries
 from orchestra.cli.local.progress import ProgressPrinter
-from orchestra.features.ingress.hosts.haproxy_provider import HAProxyProvider
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.records import (
     STATE_DIR_VARIABLE,
@@ -54,16 +50,13 @@ def record_cluster(
 
 
 async def run_and_report(
-    cluster: LocalCluster, progress: ProgressPrinter, work: Callable[[HAProxyProvider], Awaitable[None]]
+    cluster: LocalCluster, progress: ProgressPrinter, work: Callable[[], Awaitable[None]]
 ) -> int:
-    """Runs the cluster until `work` ends, then stops it and prints the outcome. Returns the exit code.
-
-    `work` gets an `HAProxyProvider`, which downloads HAProxy if Ingresses need it and the machine lacks it.
-    """
+    """Runs the cluster until `work` ends, then stops it and prints the outcome. Returns the exit code."""
     failed = False
     try:
-        async with cluster, aclosing(HAProxyProvider(progress.say)) as haproxy:
-            await work(haproxy)
+        async with cluster:
+            await work()
             progress.say("stopping")
     except OrchestraError as error:
         progress.clear()
@@ -83,22 +76,3 @@ def remove_kubeconfig_entries(servers: Iterable[str], say: Callable[[str], None]
         from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries
 
         remove_entries(KnownCluster(masters=list(servers)), say)
-
-
-async def supervise(cluster: LocalCluster, haproxy: HAProxyProvider, stop: asyncio.Event) -> None:
-    """Supervises the cluster until `stop` is set, and downloads HAProxy if a route needs it.
-
-    Raises: OrchestraError if so many masters fail to start that the others cannot run the cluster.
-    """
-    await first_of(stop.wait(), cluster.failed.wait(), _provide_haproxy(cluster, haproxy))
-    if cluster.failed.is_set():
-        raise cluster.start_error()
-
-
-async def _provide_haproxy(cluster: LocalCluster, haproxy: HAProxyProvider) -> None:
-    """Waits for the cluster's first Ingress or Gateway route, and then downloads HAProxy. Never returns."""
-    from orchestra.client import Client, Credentials
-
-    # Empty credentials suffice: a master trusts local connections from the Unix user that it runs as.
-    async with Client(cluster.server, credentials=Credentials()) as client:
-        await haproxy.run(client)

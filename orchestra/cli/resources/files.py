@@ -7,9 +7,11 @@ import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NoReturn
 
 from orchestra.base.errors import Reported, UsageError
 from orchestra.cli.resources.sources import KUSTOMIZATION_PREFIX, reject_templates
+from orchestra.cli.session import Session
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, ApiObject, kind_of
 from orchestra.objects.manifests import BYTES_MAX, InvalidObject, ManifestObject, load_documents
 
@@ -50,6 +52,11 @@ class ComposeFileGiven(UsageError):
             f"{self.title} is a Compose file, which only `apply`, `diff`, `delete`, `up` and `compose` take. "
             "`orchestra compose manifests` prints it as manifests"
         )
+
+
+async def refuse_project(session: Session, given: ComposeFileGiven, *_: object) -> NoReturn:
+    """What a verb does with a Compose file unless it is given a function that runs the project."""
+    raise given
 
 
 def _reject_compose_file(name: str, data: bytes) -> None:

@@ -1,6 +1,7 @@
 """Implements `orchestra apply`, which creates or updates the objects in manifests, like `kubectl apply`."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
@@ -19,17 +20,19 @@ from orchestra.cli.flags import (
 from orchestra.cli.resources import pruning
 from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, apply_error_lines
 from orchestra.cli.resources.changes import ChangePrinter
-from orchestra.cli.resources.files import ComposeFileGiven
+from orchestra.cli.resources.files import ComposeFileGiven, refuse_project
 from orchestra.cli.resources.manifest_errors import validate_locally
 from orchestra.cli.resources.sources import is_chart
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
 
+_ApplyProject = Callable[[Session, ComposeFileGiven], Awaitable[int]]
+
 # The flags that have no meaning for a Helm chart, which helm applies by itself.
 _FLAGS_FOR_MANIFESTS = {"selector", "output", "prune", "server-side", "force-conflicts", "field-manager"}
 
 
-async def _apply(session: Session) -> int:
+async def _apply(apply_project: _ApplyProject, session: Session) -> int:
     options = session.options
     if not options.overwrite:
         raise UsageError("the manifest's values always win: to keep others' changes, use --server-side")
@@ -38,8 +41,6 @@ async def _apply(session: Session) -> int:
         try:
             return await _apply_manifests(session)
         except ComposeFileGiven as given:
-            from orchestra.features.compose.commands.file_verbs import apply_project
-
             return await apply_project(session, given)
     from orchestra.cli.charts import install_chart, read_chart, release_objects
 
@@ -130,8 +131,8 @@ async def _apply_object(
     return lines
 
 
-COMMANDS = (
-    Command(
+def command(apply_project: _ApplyProject = refuse_project) -> Command:
+    return Command(
         "apply",
         "Create or update resources from manifests, a kustomization, a Helm chart or a Compose file. "
         "Errors are listed with their line numbers, and the objects without errors are still applied.",
@@ -175,7 +176,6 @@ COMMANDS = (
         # Also delete previously applied objects with this label that are no longer in the folder
         orchestra apply -f manifests/ --prune -l app=web
         """,
-        _apply,
+        partial(_apply, apply_project),
         takes_files=True,
-    ),
-)
+    )

@@ -1,7 +1,7 @@
 """Implements `orchestra certificate approve` and `deny` for CertificateSigningRequests, as in kubectl.
 
 The other subcommands of `orchestra certificate` concern the HTTPS certificates of Ingresses and Gateways, and
-have their own module.
+are passed to `command`.
 """
 
 import time
@@ -14,7 +14,6 @@ from orchestra.cli.printing.names import object_name
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
-from orchestra.features.ingress.commands import certificate_dns, https_certificates
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, ApiObject
 from orchestra.objects.strategies.certificate_signing_request import (
     APPROVED,
@@ -67,8 +66,8 @@ async def _approve_or_deny(verb: str, decision: str, session: Session) -> int:
     return 0
 
 
-COMMANDS = (
-    Command(
+def command(*subcommands: Command) -> Command:
+    return Command(
         "certificate",
         "Show the certificates of Ingresses and Gateways, and approve or deny certificate signing requests.",
         "SUBCOMMAND [options]",
@@ -92,7 +91,5 @@ COMMANDS = (
             )
             for verb, decision in (("approve", APPROVED), ("deny", DENIED))
         )
-        + certificate_dns.COMMANDS
-        + https_certificates.COMMANDS,
-    ),
-)
+        + subcommands,
+    )

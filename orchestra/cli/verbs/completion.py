@@ -189,15 +189,8 @@ async def _completions_for(
         return []
     if command.name == "completion":
         return [name for name in SCRIPTS if name.startswith(current)]
-    if command.name.startswith("compose "):
-        from orchestra.features.compose.commands.projects import service_names
-
-        is_service_given = command.takes_command and parsed.arguments
-        return (
-            []
-            if is_service_given
-            else [name for name in service_names(parsed.options) if name.startswith(current)]
-        )
+    if command.complete_argument is not None:
+        return [word for word in command.complete_argument(parsed) if word.startswith(current)]
     if command.name in _MEMBER_COMMANDS:
         return await _complete_member_names(session, current) if not parsed.arguments else []
     if command.name in _FILE_COMMANDS or command.takes_files:

@@ -4,7 +4,8 @@ It deletes objects by file, name or label, several at a time, and by default wai
 """
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 
 from orchestra.base.errors import ApiError, NotFound, OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
@@ -23,7 +24,7 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.printing.names import qualified_kind
 from orchestra.cli.resources.changes import ChangePrinter
-from orchestra.cli.resources.files import ComposeFileGiven
+from orchestra.cli.resources.files import ComposeFileGiven, refuse_project
 from orchestra.cli.resources.finding import find, request_namespace
 from orchestra.cli.session import Session
 from orchestra.client.types import Propagation
@@ -31,6 +32,9 @@ from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, kind_of
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.pb import core
+
+# The last argument is the grace period.
+_DeleteProject = Callable[[Session, ComposeFileGiven, int | None], Awaitable[int]]
 
 _PROPAGATION_BY_CASCADE: dict[str, Propagation] = {
     "background": "Background",
@@ -62,7 +66,7 @@ def _grace_seconds(session: Session) -> int | None:
     return grace_period if grace_period >= 0 else None
 
 
-async def _delete(session: Session) -> int:
+async def _delete(delete_project: _DeleteProject, session: Session) -> int:
     options = session.options
     printer = ChangePrinter(session)
     cascade = _PROPAGATION_BY_CASCADE.get(options.cascade)
@@ -75,8 +79,6 @@ async def _delete(session: Session) -> int:
     try:
         found = await find(session, with_unreadable=True, custom=True)
     except ComposeFileGiven as given:
-        from orchestra.features.compose.commands.file_verbs import delete_project
-
         return await delete_project(session, given, grace_period)
     if options.ignore_not_found or options.all:
         found.ignore_missing()
@@ -184,8 +186,8 @@ async def _wait_until_gone(session: Session, objects: list[ApiObject]) -> None:
         ) from None
 
 
-COMMANDS = (
-    Command(
+def command(delete_project: _DeleteProject = refuse_project) -> Command:
+    return Command(
         "delete",
         "Delete resources by file, by name, or by label, and wait until they are gone.",
         "(-f FILE | TYPE NAME... | TYPE/NAME... | TYPE (-l label | --all)) [options]",
@@ -231,6 +233,5 @@ COMMANDS = (
         # At once, without a graceful stop
         orchestra delete pod web-1 --force --grace-period=0
         """,
-        _delete,
-    ),
-)
+        partial(_delete, delete_project),
+    )

@@ -4,7 +4,8 @@ This module fetches the data. Each kind's printer formats it, and also chooses t
 object is first tried as a short read.
 """
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, cast
 
 from orchestra.base.errors import ApiError, NotFound, UsageError
@@ -34,6 +35,9 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.pb import core
+
+# Returns why a pod, or a pod of a workload, cannot be scheduled.
+_SchedulingHint = Callable[[Session, ApiObject], Awaitable[list[str]]]
 
 _WORKLOADS = (DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB)
 
@@ -75,19 +79,9 @@ async def _describe_object(session: Session, obj: ApiObject) -> str:
     return describe(obj, related, events, session.now_ns())
 
 
-async def _scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
-    """Returns why a pod, or a pod of a workload, cannot be scheduled. `orchestra why` has the full answer."""
+def _may_be_unscheduled(obj: ApiObject) -> bool:
     kind = kind_of(obj)
-    may_be_unscheduled = not cast("core.Pod", obj).spec.nodeName if kind is POD else kind in _WORKLOADS
-    if not may_be_unscheduled:
-        return []
-    from orchestra.features.diagnosis.commands.explanations import hints
-
-    if not await hints.unschedulable_pods(session, obj):
-        return []
-    # The hint needs asyncio. During a short read, this call raises, and the command is run again.
-    session.require_event_loop()
-    return await hints.scheduling_hint(session, obj)
+    return not cast("core.Pod", obj).spec.nodeName if kind is POD else kind in _WORKLOADS
 
 
 async def _add_prefix_matches(session: Session, selection: Selection, found: FoundObjects) -> FoundObjects:
@@ -119,7 +113,7 @@ def _suits_blocking_client(session: Session) -> bool:
     return not filenames(session) and "," not in kind and (len(names) == 1 or (not names and "/" in kind))
 
 
-async def _describe(session: Session) -> int:
+async def _describe(scheduling_hint: _SchedulingHint | None, session: Session) -> int:
     # The selection is empty if files are given with -f.
     selection = (
         Selection() if filenames(session) else await select_with_custom_kinds(session, session.arguments)
@@ -136,7 +130,9 @@ async def _describe(session: Session) -> int:
             suffix = f" in {session.settings.namespace} namespace."
             is_namespaced = session.namespace and any(kind.namespaced for kind in selection.kinds)
             session.warn("No resources found" + (suffix if is_namespaced else ""))
-    hint = await _scheduling_hint(session, found.objects[0]) if len(found.objects) == 1 else []
+    hint = []
+    if scheduling_hint and len(found.objects) == 1 and _may_be_unscheduled(found.objects[0]):
+        hint = await scheduling_hint(session, found.objects[0])
     has_printed = False
     for obj in found.objects:
         try:
@@ -151,8 +147,8 @@ async def _describe(session: Session) -> int:
     return 0
 
 
-COMMANDS = (
-    Command(
+def command(scheduling_hint: _SchedulingHint | None = None) -> Command:
+    return Command(
         "describe",
         "Show details of a resource, with related resources and events.",
         "(TYPE [NAME_PREFIX] | TYPE/NAME | -f FILE) [options]",
@@ -171,7 +167,6 @@ COMMANDS = (
         # All pods whose name begins with web
         orchestra describe po web
         """,
-        _describe,
+        partial(_describe, scheduling_hint),
         suits_blocking_client=_suits_blocking_client,
-    ),
-)
+    )

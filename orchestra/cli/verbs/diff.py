@@ -10,7 +10,8 @@ import difflib
 import os
 import shlex
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -28,11 +29,15 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, KUSTOMIZE, RECURSIVE, SELECTOR, SHOW_MANAGED_FIELDS
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, apply_error_lines
-from orchestra.cli.resources.files import ComposeFileGiven
+from orchestra.cli.resources.files import ComposeFileGiven, refuse_project
 from orchestra.cli.resources.finding import request_namespace
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SECRET, ApiObject, kind_of
 from orchestra.objects.syntax.yaml_writer import yaml_text
+
+# For each object that would change: its file name, its live YAML and its merged YAML.
+Differences = list[tuple[str, str, str]]
+_DiffProject = Callable[[Session, ComposeFileGiven], Awaitable[Differences]]
 
 _EXIT_DIFFERENT = 1
 _EXIT_FAILED = 2
@@ -73,9 +78,9 @@ def _mask_secret_data(before: dict[str, Any], after: dict[str, Any]) -> None:
             after[key] = "*** (after)" if changed else "***"
 
 
-async def _diff(session: Session) -> int:
+async def _diff(diff_project: _DiffProject, session: Session) -> int:
     try:
-        return await _compare(session)
+        return await _compare(diff_project, session)
     except UsageError:
         raise
     except OrchestraError as error:
@@ -84,14 +89,15 @@ async def _diff(session: Session) -> int:
         return _EXIT_FAILED
 
 
-async def _compare(session: Session) -> int:
+async def _compare(diff_project: _DiffProject, session: Session) -> int:
     try:
         applier = await Applier.read(session)
     except ComposeFileGiven as given:
-        return await _compare_project(session, given)
+        differences = await diff_project(session, given)
+        await _print_differences(session, differences)
+        return _EXIT_DIFFERENT if differences else 0
     session.warn_all(applier.loaded.problems)
     failed = bool(applier.loaded.problems)
-    # For each object that would change: its file name, its live YAML and its merged YAML.
     differences = []
     for obj in applier.objects:
         try:
@@ -112,24 +118,7 @@ async def _compare(session: Session) -> int:
     return _EXIT_DIFFERENT if differences else 0
 
 
-async def _compare_project(session: Session, given: ComposeFileGiven) -> int:
-    """Compares a Compose project, whose update may also delete objects."""
-    from orchestra.features.compose.commands.file_verbs import diff_project
-
-    differences = []
-    for change in await diff_project(session, given):
-        if change.outcome == "unchanged":
-            continue
-        live = None if change.after is None else change.before
-        before, after = comparable_yaml(live, change.obj, managed_fields=session.options.show_managed_fields)
-        differences.append(
-            (file_name(change.obj), *((after, "") if change.after is None else (before, after)))
-        )
-    await _print_differences(session, differences)
-    return _EXIT_DIFFERENT if differences else 0
-
-
-async def _print_differences(session: Session, differences: Sequence[tuple[str, str, str]]) -> None:
+async def _print_differences(session: Session, differences: Differences) -> None:
     program = next(
         (os.environ[name] for name in _EXTERNAL_DIFF_VARIABLES if os.environ.get(name, "").strip()), ""
     )
@@ -165,9 +154,7 @@ async def _fetch_live_and_merged(
     return live, merged
 
 
-async def _run_external_diff(
-    session: Session, program: Sequence[str], differences: Sequence[tuple[str, str, str]]
-) -> None:
+async def _run_external_diff(session: Session, program: Sequence[str], differences: Differences) -> None:
     """Writes the live and the merged objects into two folders, and runs the user's diff program on them."""
     with tempfile.TemporaryDirectory(prefix="orchestra-diff-") as folder:
         live = Path(folder, "LIVE")
@@ -189,8 +176,8 @@ async def _run_external_diff(
         session.write(output.decode("utf-8", "replace"))
 
 
-COMMANDS = (
-    Command(
+def command(diff_project: _DiffProject = refuse_project) -> Command:
+    return Command(
         "diff",
         "Show what apply would change. Exits with 1 if there are differences, with 2 on errors. "
         "$ORCHESTRA_EXTERNAL_DIFF or $KUBECTL_EXTERNAL_DIFF names a program to run in place of the built-in "
@@ -211,7 +198,6 @@ COMMANDS = (
         cat web.yaml | orchestra diff -f -
         orchestra diff --server-side -f web.yaml
         """,
-        _diff,
+        partial(_diff, diff_project),
         takes_files=True,
-    ),
-)
+    )

@@ -4,7 +4,7 @@ It works like `kubectl expose`. With --host, which kubectl lacks, it also create
 certificate.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
@@ -28,19 +28,20 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
 from orchestra.objects import intstr
 from orchestra.objects.kinds import (
-    DAEMON_SET,
     DEPLOYMENT,
     POD,
     REPLICA_SET,
     REPLICATION_CONTROLLER,
     SERVICE,
-    STATEFUL_SET,
     kind_of,
 )
 from orchestra.pb import core
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ObjectWithSpec
+
+# The last argument is the value of --selector.
+_ExposeWithHost = Callable[[Session, ChangePrinter, Mapping[str, str]], Awaitable[int]]
 
 _NAME_LENGTH_MAX = 63
 
@@ -115,7 +116,7 @@ def build_service(
     return service
 
 
-def _service_from_flags(
+def service_from_flags(
     session: Session, obj: "ObjectWithSpec", selector: Mapping[str, str], *ports: int
 ) -> core.Service:
     """Builds the Service for an object, and applies all flags to it."""
@@ -141,7 +142,7 @@ def _service_from_flags(
     return apply_overrides(session, service)
 
 
-async def _find_objects(session: Session) -> "list[ObjectWithSpec]":
+async def find_objects(session: Session) -> "list[ObjectWithSpec]":
     """Fetches the objects that the arguments or -f name. Fails if any of them cannot be fetched."""
     found = await find(session)
     found.raise_failures()
@@ -151,18 +152,20 @@ async def _find_objects(session: Session) -> "list[ObjectWithSpec]":
     return cast("list[ObjectWithSpec]", found.objects)
 
 
-async def _expose(session: Session) -> int:
+async def _expose(expose_with_host: _ExposeWithHost | None, session: Session) -> int:
     options = session.options
     changes = ChangePrinter(session)
     # For expose, --selector is the service's selector and does not choose the objects.
     selector = parse_key_values(options.selector, what="selector")
     options.selector = ""
     if "host" in session.given_flags:
-        return await _expose_with_host(session, changes, selector)
+        if expose_with_host is None:
+            raise UsageError("--host needs the built-in ingress controller")
+        return await expose_with_host(session, changes, selector)
     if flags := sorted({"certificate", "path", "private", "sign-in", "timeout"} & {*session.given_flags}):
         raise UsageError(f"--{flags[0]} goes with --host")
-    for obj in await _find_objects(session):
-        service = _service_from_flags(session, obj, selector, *map(parse_port_number, options.port))
+    for obj in await find_objects(session):
+        service = service_from_flags(session, obj, selector, *map(parse_port_number, options.port))
         if not changes.is_client_dry_run:
             service = await session.client.create(service, dry_run=changes.is_server_dry_run)
         changes.report(service, "exposed")
@@ -170,28 +173,8 @@ async def _expose(session: Session) -> int:
     return 0
 
 
-async def _expose_with_host(session: Session, changes: ChangePrinter, selector: Mapping[str, str]) -> int:
-    """Checks the flags for --host, and exposes the one named object through an Ingress."""
-    from orchestra.features.ingress.commands.expose_host import expose_host, parse_hosts_and_paths
-
-    options = session.options
-    hosts_and_paths = parse_hosts_and_paths(options.host or [""], options.path, issuer=options.certificate)
-    if len(options.port) > 1 or options.protocol not in ("", "TCP"):
-        raise UsageError("--host goes with one TCP port")
-    obj, *others = await _find_objects(session)
-    if others:
-        raise UsageError("--host goes with one object: expose each with a --host or a --path of its own")
-    if kind_of(obj) in (DAEMON_SET, STATEFUL_SET):
-        # kubectl cannot expose these two kinds, so they are accepted only with --host.
-        selector = selector or dict(obj.spec.selector.matchLabels)
-    elif kind_of(obj) not in (DEPLOYMENT, POD, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE):
-        raise OrchestraError(f"cannot expose a {qualified_kind(kind_of(obj))}")
-    build_service_for_port = partial(_service_from_flags, session, obj, selector)
-    return await expose_host(session, changes, obj, hosts_and_paths, build_service_for_port)
-
-
-COMMANDS = (
-    Command(
+def command(expose_with_host: _ExposeWithHost | None = None) -> Command:
+    return Command(
         "expose",
         "Create a service for a pod, or for the pods of a deployment, a replica set, a replication "
         "controller or another service. With --host, also create an ingress that serves it under a host "
@@ -252,6 +235,5 @@ COMMANDS = (
         orchestra expose deployment web --port=80 --target-port=8080
         orchestra expose rc/web --type=NodePort --name=web-outside
         """,
-        _expose,
-    ),
-)
+        partial(_expose, expose_with_host),
+    )

@@ -18,7 +18,6 @@ from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.control.home.nodes import away_nodes
-from orchestra.features.registry.commands.image_archives import LOAD_COMMAND, SAVE_COMMAND
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
 from orchestra.objects.kinds import NODE, SECRET
@@ -227,8 +226,9 @@ _NODE_FLAGS: Final = (
 )
 _MASTERS_FLAG: Final = Flag("masters", "Work on the cluster registry, and not on the nodes.", type="bool")
 
-COMMANDS = (
-    Command(
+
+def command(*subcommands: Command) -> Command:
+    return Command(
         "image",
         "List, pull, remove, save and load images.",
         "SUBCOMMAND [options]",
@@ -289,8 +289,6 @@ COMMANDS = (
                     """,
                 _remove_images,
             ),
-            SAVE_COMMAND,
-            LOAD_COMMAND,
+            *subcommands,
         ),
-    ),
-)
+    )

@@ -5,8 +5,9 @@ For an Ingress or a Gateway route it prints the access log instead.
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import ApiError, NotFound, OrchestraError, UsageError
@@ -22,7 +23,6 @@ from orchestra.cli.pods.pod_arguments import (
 )
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
-from orchestra.features.ingress.commands.arguments import route_kind
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.times import parse_time
 from orchestra.pb import core, meta
@@ -30,6 +30,9 @@ from orchestra.pb.api_v1_logs_pb2 import DeletedPod
 
 if TYPE_CHECKING:
     from orchestra.pb import batch
+
+# For the resource type of a route: a function that prints the log, given a name, a tail and a start time.
+_RouteLog = Callable[[str], Callable[[Session, str, int | None, float], Awaitable[int]] | None]
 
 # The default of --tail, in lines, with --selector or --all-pods.
 _TAIL_WITH_SELECTOR = 10
@@ -222,16 +225,12 @@ async def _print_log(
         sink.write(source.prefix() + partial_line + b"\n")
 
 
-async def _logs(session: Session) -> int:
+async def _logs(route_log: _RouteLog, session: Session) -> int:
     options = session.options
     line_range = _line_range(session)
     type_name, slash, name = next(iter(session.arguments), "").partition("/")
-    if slash and route_kind(type_name):
-        from orchestra.features.ingress.commands.access_log import print_access_log
-
-        return await print_access_log(
-            session, route_kind(type_name), name, line_range.tail, line_range.start()
-        )
+    if slash and (print_route_log := route_log(type_name)):
+        return await print_route_log(session, name, line_range.tail, line_range.start())
     if options.deleted and not session.arguments and not options.selector:
         await deleted_pods.print_deleted(session)
         return 0
@@ -281,8 +280,8 @@ async def _follow_all(
     return 0 if all(have_succeeded) or session.options.ignore_errors else 1
 
 
-COMMANDS = (
-    Command(
+def command(route_log: _RouteLog = lambda _: None) -> Command:
+    return Command(
         "logs",
         "Print a container's standard output and standard error, or the access log of a route.",
         "[-f] [-p] (POD | TYPE/NAME | -l label) [-c CONTAINER] [options]",
@@ -332,6 +331,5 @@ COMMANDS = (
         # The requests of an Ingress
         orchestra logs -f ingress/web
         """,
-        _logs,
-    ),
-)
+        partial(_logs, route_log),
+    )

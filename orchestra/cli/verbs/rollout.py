@@ -7,7 +7,8 @@ scheduled or are not ready.
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, cast
+from functools import partial
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError, Reported, UsageError
@@ -31,9 +32,8 @@ from orchestra.client.revisions import (
 from orchestra.client.waiting.pulls import PullReporter
 from orchestra.client.waiting.unready import unready_reasons
 from orchestra.client.waiting.watches import object_changes
-from orchestra.features.diagnosis.commands.explanations import hints
 from orchestra.objects.codec import to_json
-from orchestra.objects.kinds import DEPLOYMENT, Kind, kind_of
+from orchestra.objects.kinds import DEPLOYMENT, ApiObject, Kind, kind_of
 from orchestra.objects.printers.containers import describe_template
 from orchestra.objects.printers.description import Description
 from orchestra.objects.selectors import selector_from
@@ -45,6 +45,15 @@ from orchestra.pb import core
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RevisionedObject
+
+
+class SchedulingHints(Protocol):
+    """Explains why the pods of a workload cannot be scheduled."""
+
+    async def scheduling_hint(self, session: Session, obj: ApiObject) -> list[str]: ...
+
+    async def print_scheduling_hints(self, session: Session, obj: ApiObject, explained: set[str]) -> None:
+        """Prints hints until it is cancelled, and adds the scheduler's messages to `explained`."""
 
 
 async def _find_workloads(
@@ -63,7 +72,7 @@ async def _find_workloads(
     return cast("FoundObjects[RevisionedObject]", found)
 
 
-async def _status(session: Session) -> int:
+async def _status(hints: SchedulingHints | None, session: Session) -> int:
     found = await _find_workloads(session, "rollout status")
     found.raise_failures()
     if not found.objects:
@@ -77,13 +86,13 @@ async def _status(session: Session) -> int:
         async with asyncio.timeout(session.options.timeout or None):
             for current in found.objects:
                 explained.clear()
-                await _follow_rollout(session, current, explained)
+                await _follow_rollout(session, current, hints, explained)
     except TimeoutError:
         raise await _error_with_reasons(
-            session, current, "timed out waiting for the condition", bool(explained)
+            session, current, "timed out waiting for the condition", None if explained else hints
         ) from None
     except _RolloutStuck as error:
-        raise await _error_with_reasons(session, current, str(error), bool(explained)) from None
+        raise await _error_with_reasons(session, current, str(error), None if explained else hints) from None
     return 0
 
 
@@ -92,17 +101,19 @@ class _RolloutStuck(OrchestraError):
 
 
 async def _error_with_reasons(
-    session: Session, obj: "RevisionedObject", message: str, is_explained: bool
+    session: Session, obj: "RevisionedObject", message: str, hints: SchedulingHints | None
 ) -> Reported:
     """Returns an error whose lines are `message`, and then each reason why pods are not ready.
 
-    It adds why pods cannot be scheduled, unless `is_explained` says that this was printed already.
+    With `hints`, it adds why pods cannot be scheduled.
     """
-    hint = [] if is_explained else await hints.scheduling_hint(session, obj)
+    hint = await hints.scheduling_hint(session, obj) if hints else []
     return Reported([f"error: {message}", *await unready_reasons(session.client, obj), *hint])
 
 
-async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: set[str]) -> None:
+async def _follow_rollout(
+    session: Session, obj: "RevisionedObject", hints: SchedulingHints | None, explained: set[str]
+) -> None:
     """Prints the rollout's current status, and with --watch each change until the rollout is complete."""
     status, done = await _print_status(session, obj, last_line="")
     if done or not session.options.watch:
@@ -112,11 +123,8 @@ async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: 
     pull_progress = PullReporter(show=session.warn, failed=session.warn).watch(
         session.client, obj.metadata.namespace, selector
     )
-    await first_of(
-        _until_complete(session, obj, status),
-        pull_progress,
-        hints.print_scheduling_hints(session, obj, explained),
-    )
+    hinting = [hints.print_scheduling_hints(session, obj, explained)] if hints else []
+    await first_of(_until_complete(session, obj, status), pull_progress, *hinting)
 
 
 async def _until_complete(session: Session, obj: "RevisionedObject", status: str) -> None:
@@ -296,8 +304,9 @@ _SELECTION_FLAGS = (FILENAME, KUSTOMIZE, RECURSIVE, SELECTOR)
 _USAGE = "(TYPE NAME | TYPE/NAME) [options]"
 _CHANGE_FLAGS = (*_SELECTION_FLAGS, DRY_RUN, FIELD_MANAGER, OUTPUT)
 
-COMMANDS = (
-    Command(
+
+def command(hints: SchedulingHints | None = None) -> Command:
+    return Command(
         "rollout",
         "Manage the rollout of a deployment, a daemon set or a stateful set.",
         "SUBCOMMAND [options]",
@@ -325,7 +334,7 @@ COMMANDS = (
                     Flag("watch", "Watch until the rollout is complete.", "w", type="bool", default=True),
                 ),
                 "orchestra rollout status deploy/web --timeout=60s",
-                _status,
+                partial(_status, hints),
             ),
             Command(
                 "rollout history",
@@ -402,5 +411,4 @@ COMMANDS = (
                 ),
             ),
         ),
-    ),
-)
+    )

@@ -4,16 +4,19 @@ For Ingresses and Gateway routes it prints their requests instead. The masters g
 themselves, so no metrics-server is needed.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 from orchestra.base.errors import Reported, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, FIELD_SELECTOR, NO_HEADERS, SELECTOR, Flag
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.features.ingress.commands.arguments import route_kind
 from orchestra.objects.kinds import NODE, POD, kind_named
 from orchestra.pb import metrics_v1_pb2 as metrics
+
+# For the resource type of a route: a function that prints the requests of the named route, or of all for "".
+_RouteTop = Callable[[str], Callable[[Session, str], Awaitable[int]] | None]
 
 _MIB = 1 << 20
 _SUM_SEPARATOR = "________"
@@ -114,29 +117,27 @@ async def _top_pods(session: Session, name: str) -> int:
     return 0
 
 
-async def _top(session: Session) -> int:
+async def _top(route_top: _RouteTop, session: Session) -> int:
     options = session.options
     words = session.arguments
     kind = kind_named(words[0]) if words else None
-    kind_of_route = route_kind(words[0]) if words else ""
-    if not (kind in (NODE, POD) or kind_of_route) or len(words) > 2:
+    top_routes = route_top(words[0]) if words else None
+    if not (kind in (NODE, POD) or top_routes) or len(words) > 2:
         raise UsageError("name what to measure: top (node | pod | ingress | httproute | grpcroute) [NAME]")
     name = words[1] if len(words) == 2 else ""
     if name and (options.selector or options.field_selector):
         raise UsageError("name cannot be provided when a selector is specified")
     if name and options.all_namespaces:
         raise UsageError("a resource cannot be retrieved by name across all namespaces")
-    if kind_of_route:
-        from orchestra.features.ingress.commands.traffic import top_routes
-
-        return await top_routes(session, kind_of_route, name)
+    if top_routes:
+        return await top_routes(session, name)
     if kind is NODE:
         return await _top_nodes(session, name)
     return await _top_pods(session, name)
 
 
-COMMANDS = (
-    Command(
+def command(route_top: _RouteTop = lambda _: None) -> Command:
+    return Command(
         "top",
         "Display the current CPU and memory usage of nodes or pods, or the requests of routes.",
         "(node | pod | ingress | httproute | grpcroute) [NAME | -l SELECTOR] [options]",
@@ -156,6 +157,5 @@ COMMANDS = (
         # Requests per second, errors and latency in the last minute
         orchestra top ingress -A
         """,
-        _top,
-    ),
-)
+        partial(_top, route_top),
+    )

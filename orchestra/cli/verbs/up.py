@@ -25,13 +25,15 @@ from orchestra.cli.invocation import FAILED, INTERRUPTED
 from orchestra.cli.local import cluster_flags
 from orchestra.cli.local.applications import Applications, Deployable
 from orchestra.cli.local.progress import ProgressPrinter
-from orchestra.cli.local.report import print_state
+from orchestra.cli.local.report import print_instructions, print_objects
 from orchestra.cli.local.starting import announce_start, finish_start
 from orchestra.cli.local.supervising import record_cluster, run_and_report
 from orchestra.cli.no_cluster import down_command, own_command
 from orchestra.cli.session import Session
+from orchestra.features.dashboard.commands.relay import sign_in_link
 from orchestra.features.ingress.hosts.haproxy_provider import HAProxyProvider
 from orchestra.features.ingress.hosts.localhost_ingresses import LocalhostIngresses
+from orchestra.features.published_ports.commands import port_lines
 from orchestra.features.registry.commands.building_flags import BASE, BUILDER, INCLUDE, PYTHON
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_nodes
@@ -67,7 +69,7 @@ def _run_up(session: Session) -> int:
 
 
 def _read_applications(session: Session) -> Deployable:
-    """Reads the files of -f. For a Compose project, it also makes the cluster's data persistent."""
+    """Reads the files of -f, which are manifests or a Compose project."""
     if not session.options.filename:
         return Applications(session)
     from orchestra.cli.resources.files import ComposeFileGiven
@@ -77,14 +79,6 @@ def _read_applications(session: Session) -> Deployable:
     except ComposeFileGiven as given:
         from orchestra.features.compose.commands.file_verbs import ComposeApplication
 
-        options = session.options
-        record = None if options.data_dir or options.detach else find_record(default_data_dir())
-        if record is not None and record.is_running:
-            raise OrchestraError(
-                "your local cluster runs already: add -d, or use `orchestra compose up`"
-            ) from None
-        # As with Docker, the project's volumes have to be there again at the next start.
-        options.data_dir = options.data_dir or str(default_data_dir())
         return ComposeApplication(session, given)
 
 
@@ -206,15 +200,16 @@ async def _run_cluster(session: Session, applications: Deployable, stop: asyncio
             await finish_start(client, record, progress)
             await _deploy_and_report(session, client, record, progress, haproxy, applications)
 
-    async def work(haproxy: HAProxyProvider) -> None:
+    async def work() -> None:
         record = record_cluster(cluster, flags, started_at, is_detached=False)
         announce_start(flags, cluster.data_dir, progress, given=given)
-        await keep_running(
-            cluster,
-            stop,
-            bring_up=partial(bring_up, record, haproxy),
-            maintain=partial(_maintain, session, cluster, progress, haproxy),
-        )
+        async with aclosing(HAProxyProvider(progress.say)) as haproxy:
+            await keep_running(
+                cluster,
+                stop,
+                bring_up=partial(bring_up, record, haproxy),
+                maintain=partial(_maintain, session, cluster, progress, haproxy),
+            )
 
     return await run_and_report(cluster, progress, work)
 
@@ -235,9 +230,13 @@ async def _deploy_and_report(
     # must not take a host port that an application needs.
     services = await applications.deploy(client, cluster, progress)
     await localhost_ingresses.create_for(services)
-    host_name_lines = await localhost_ingresses.report_urls() if cluster.agents else []
+    url_lines = await localhost_ingresses.report_urls() if cluster.agents else []
     progress.clear()
-    await print_state(client, cluster, host_name_lines)
+    await print_objects(client, cluster, partial(port_lines, is_local=True))
+    first_server = cluster.server.partition(",")[0]
+    link = sign_in_link(f"http://{first_server}/dashboard/", (await client.create_session()).code)
+    url_lines.append(f"to see it in a browser: {link}")
+    print_instructions(cluster, url_lines)
 
 
 async def _maintain(
@@ -279,7 +278,7 @@ async def _run_watched_folder(
         failed=lambda error: progress.say("\n".join(format_error(error))),
     )
     open_registries = partial(open_registry_access, session, progress.say, cluster.server, client)
-    await WatchedFolder(app, cluster, client, open_registries, output).run(localhost_ingresses)
+    await WatchedFolder(app, cluster, client, open_registries, output).run(localhost_ingresses.publish)
 
 
 COMMANDS = (

@@ -7,6 +7,7 @@ are not ready.
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import OrchestraError, Reported, UsageError
@@ -47,6 +48,9 @@ from orchestra.objects.syntax.jsonpath import format_value, relaxed_path
 
 if TYPE_CHECKING:
     from orchestra.pb import batch
+
+# Returns why a pod, or a pod of a workload, cannot be scheduled.
+_SchedulingHint = Callable[[Session, ApiObject], Awaitable[list[str]]]
 
 # If the command waits for more objects than this, a timeout is reported without explanations.
 _EXPLAINED_MAX = 10
@@ -157,7 +161,7 @@ def _effective_timeout_seconds(flag_seconds: float) -> float:
     return max(flag_seconds, 0.001)
 
 
-async def _wait(session: Session) -> int:
+async def _wait(scheduling_hint: _SchedulingHint | None, session: Session) -> int:
     wanted = getattr(session.options, "for")
     if not wanted:
         raise UsageError("--for is required: create, delete, condition=NAME, jsonpath={PATH}=VALUE")
@@ -197,10 +201,8 @@ async def _wait(session: Session) -> int:
             plural = kind.resource if kind.is_built_in else kind.plural
             lines.append(f"error: timed out waiting for the condition on {plural}/{name}")
             if obj is not None and wanted.startswith("condition=") and len(awaited) <= _EXPLAINED_MAX:
-                from orchestra.features.diagnosis.commands.explanations.hints import scheduling_hint
-
                 lines += await unready_reasons(session.client, obj)
-                if len(awaited) == 1:
+                if scheduling_hint and len(awaited) == 1:
                     lines += await scheduling_hint(session, obj)
         elif isinstance(outcome, Exception):
             lines += format_error(outcome)
@@ -250,8 +252,8 @@ async def _poll_until_found(session: Session, timeout_seconds: float) -> FoundOb
         raise Reported(["error: timed out waiting for the condition"]) from None
 
 
-COMMANDS = (
-    Command(
+def command(scheduling_hint: _SchedulingHint | None = None) -> Command:
+    return Command(
         "wait",
         "Wait until resources have a condition, have a value, exist, or are gone.",
         "(-f FILE | TYPE NAME | TYPE/NAME | TYPE (-l label | --all)) --for=CONDITION [options]",
@@ -278,6 +280,5 @@ COMMANDS = (
         orchestra wait deploy/web --for=jsonpath='{.status.readyReplicas}'=3
         orchestra wait pod -l app=web --for=delete
         """,
-        _wait,
-    ),
-)
+        partial(_wait, scheduling_hint),
+    )

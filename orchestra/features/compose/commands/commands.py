@@ -30,7 +30,6 @@ from orchestra.features.compose.commands.subcommand import (
 
 _UP: Final = subcommand(
     "up",
-    "up",
     "Create or update the services, and show their logs. Without a cluster, start one on this machine.",
     (
         switch("abort-on-container-exit", "Stop all services when a container exits."),
@@ -71,7 +70,6 @@ _UP: Final = subcommand(
 )
 _PS: Final = subcommand(
     "ps",
-    "listing",
     "List the project's containers.",
     (
         switch("all", "Also list the containers that have exited, or were only created.", "a"),
@@ -92,7 +90,6 @@ _PS: Final = subcommand(
 )
 _LOGS: Final = subcommand(
     "logs",
-    "logs",
     "Print the output of the project's containers.",
     (
         switch("follow", "Keep printing new lines, also after a container has restarted.", "f"),
@@ -106,7 +103,6 @@ _LOGS: Final = subcommand(
     "orchestra compose logs -f --tail 20 web",
 )
 _CONFIG: Final = subcommand(
-    "config",
     "config",
     "Print the project with its files merged and its variables substituted. It needs no cluster.",
     (
@@ -125,7 +121,6 @@ _SUBCOMMANDS: Final = (
     _UP,
     subcommand(
         "down",
-        "lifecycle",
         "Stop and remove the services. Volumes are kept, unless --volumes is given.",
         (
             DRY_RUN,
@@ -143,7 +138,6 @@ _SUBCOMMANDS: Final = (
     _LOGS,
     subcommand(
         "exec",
-        "exec",
         "Run a command in a service's running container, and exit with its exit code.",
         (
             switch("detach", "Start the command, and leave it running without output.", "d"),
@@ -158,7 +152,6 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "run",
-        "one_off",
         "Run a command in a new container of a service, after starting the services that it depends on.",
         (
             BUILD,
@@ -186,7 +179,6 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "restart",
-        "control.starting",
         "Restart the containers in place. Changes of the Compose files take effect only with `compose up`.",
         (
             switch(
@@ -196,11 +188,10 @@ _SUBCOMMANDS: Final = (
             TIMEOUT,
         ),
     ),
-    subcommand("stop", "control.stopping", "Stop the containers, and keep their files and logs.", (TIMEOUT,)),
-    subcommand("start", "control.starting", "Start containers that were stopped or have exited.", WAIT_FLAGS),
+    subcommand("stop", "Stop the containers, and keep their files and logs.", (TIMEOUT,)),
+    subcommand("start", "Start containers that were stopped or have exited.", WAIT_FLAGS),
     subcommand(
         "create",
-        "up",
         "Create or update the services' containers, without starting them.",
         (
             BUILD,
@@ -219,7 +210,6 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "kill",
-        "control.signals",
         "Kill the containers, or send them a signal.",
         (
             switch("remove-orphans", "Include the services that the files do not define."),
@@ -227,11 +217,10 @@ _SUBCOMMANDS: Final = (
         ),
         "orchestra compose kill -s HUP proxy",
     ),
-    subcommand("pause", "control.signals", "Freeze all processes of the containers.", ()),
-    subcommand("unpause", "control.signals", "Let paused containers continue.", ()),
+    subcommand("pause", "Freeze all processes of the containers.", ()),
+    subcommand("unpause", "Let paused containers continue.", ()),
     subcommand(
         "rm",
-        "control.removal",
         "Remove the services whose containers are stopped.",
         (
             switch("force", "Do not ask for confirmation.", "f"),
@@ -241,7 +230,6 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "cp",
-        "control.copying",
         "Copy files to or from a service's container, which need not run. - stands for a tar archive on "
         "standard input or output.",
         (
@@ -259,14 +247,12 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "wait",
-        "control.queries",
         "Wait until the services' containers exit, and exit with their exit code.",
         (switch("down-project", "Then remove the project, like `compose down`."),),
         usage="[options] SERVICE...",
     ),
     subcommand(
         "port",
-        "control.queries",
         "Print the address at which a container's port is published.",
         (INDEX, Flag("protocol", "The port's protocol.", default="tcp", choices=("tcp", "udp"))),
         "orchestra compose port web 80",
@@ -274,7 +260,6 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "version",
-        "control.version",
         "Print the version of Docker Compose that these commands follow.",
         (
             Flag("format", "The format.", "f", default="pretty", choices=("pretty", "json")),
@@ -284,7 +269,6 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "pull",
-        "image_commands",
         "Pull the services' images on the nodes. Containers use a changed image after the next `compose up`.",
         (
             switch("ignore-buildable", "Skip the services that have `build`."),
@@ -302,7 +286,6 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "build",
-        "image_commands",
         "Build the services' images with docker, podman or buildah, and push them to the cluster.",
         (
             Flag("build-arg", "A build argument, as NAME=VALUE or NAME; may be repeated.", type="array"),
@@ -320,7 +303,6 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "migrate",
-        "data.migrate",
         "Move the project over from Docker: stop it there, copy its volumes and images, and start it here.",
         (DRY_RUN,),
         """
@@ -332,14 +314,12 @@ _SUBCOMMANDS: Final = (
     _CONFIG,
     subcommand(
         "manifests",
-        "config",
         "Print the project as Kubernetes manifests, with the values of its secrets. It needs no cluster.",
         (Flag("output", "A file to write to, in place of standard output.", "o"),),
         "orchestra compose manifests | kubectl apply -f -",
     ),
     subcommand(
         "files",
-        "control.saved_files",
         "Write the Compose files, .env and env_files of the project's last `up` into a new folder.",
         (),
         "orchestra compose -p photos files ./photos",
@@ -347,7 +327,6 @@ _SUBCOMMANDS: Final = (
     ),
     subcommand(
         "ls",
-        "listing",
         "List the Compose projects of the cluster.",
         (
             switch("all", "Also list the projects of which no container runs.", "a"),

@@ -1,14 +1,14 @@
 """Lets `orchestra apply`, `diff`, `delete` and `up` take a Compose project with -f.
 
 These verbs read their files as manifests first. If one is a Compose file, `resources/files.py` raises
-ComposeFileGiven, and only then does the verb import this module. So manifests load nothing of Compose.
+ComposeFileGiven, and only then is this module imported. So manifests load nothing of Compose.
 """
 
 import os
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
 
-from orchestra.base.errors import UsageError
+from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.printing.names import qualified_kind
 from orchestra.cli.resources.changes import ChangePrinter
@@ -37,6 +37,7 @@ from orchestra.features.compose.commands.workloads import as_new_job
 from orchestra.features.compose.loading import DiskReader, load_project
 from orchestra.features.compose.loading.discovery import DEFAULT_FILES
 from orchestra.features.compose.project import ComposeError, Project
+from orchestra.hosts.local.records import ClusterRecord, default_data_dir, find_record
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import ApiObject, kind_of
@@ -45,7 +46,6 @@ from orchestra.pb import batch
 
 if TYPE_CHECKING:
     from orchestra.client import Client
-    from orchestra.hosts.local.records import ClusterRecord
     from orchestra.pb import core
 
 # The flags of these verbs that have no meaning for a Compose project.
@@ -136,10 +136,22 @@ async def apply_project(session: Session, given: ComposeFileGiven) -> int:
     return 0
 
 
-async def diff_project(session: Session, given: ComposeFileGiven) -> list[Change]:
-    """Returns what `orchestra apply` would change. It builds and pulls no image."""
+async def diff_project(session: Session, given: ComposeFileGiven) -> list[tuple[str, str, str]]:
+    """Returns the `Differences` that `orchestra apply` would make. It builds and pulls no image."""
+    from orchestra.cli.verbs.diff import comparable_yaml, file_name
+
     update = await _prepare(session, given, progress_of(session), is_dry_run=True)
-    return [_comparable(change) for change in await update.dry_run()]
+    differences = []
+    for change in map(_comparable, await update.dry_run()):
+        if change.outcome == "unchanged":
+            continue
+        # An update may also delete objects.
+        live = None if change.after is None else change.before
+        before, after = comparable_yaml(live, change.obj, managed_fields=session.options.show_managed_fields)
+        differences.append(
+            (file_name(change.obj), *((after, "") if change.after is None else (before, after)))
+        )
+    return differences
 
 
 def _comparable(change: Change) -> Change:
@@ -185,6 +197,13 @@ class ComposeApplication:
     """The project of `orchestra up -f compose.yaml`, which implements `local.applications.Deployable`."""
 
     def __init__(self, session: Session, given: ComposeFileGiven) -> None:
+        """Reads the project, and makes the cluster's data persistent."""
+        options = session.options
+        record = None if options.data_dir or options.detach else find_record(default_data_dir())
+        if record is not None and record.is_running:
+            raise OrchestraError("your local cluster runs already: add -d, or use `orchestra compose up`")
+        # As with Docker, the project's volumes have to be there again at the next start.
+        options.data_dir = options.data_dir or str(default_data_dir())
         self._session = session
         self.are_given = True
         # A Compose project is written for one machine.
@@ -192,7 +211,7 @@ class ComposeApplication:
         self._project = read_given_project(session, given)
 
     async def deploy(
-        self, client: "Client", cluster: "ClusterRecord", progress: ProgressPrinter
+        self, client: "Client", cluster: ClusterRecord, progress: ProgressPrinter
     ) -> "list[core.Service]":
         """Runs the project. It returns no Services, because none is to get a host name under localhost."""
         progress.say(f"running the Compose project {self._project.name}")

@@ -4,12 +4,12 @@ The code of a subcommand is imported only when it runs, so that the help and `co
 or the registry's client.
 """
 
-import importlib
 import os
+from functools import partial
 from typing import Final
 
 from orchestra.cli.command import Command
-from orchestra.cli.flags import Flag
+from orchestra.cli.flags import Flag, ParsedArguments
 from orchestra.cli.session import Session
 from orchestra.features.compose.commands.arguments import PROJECT_FLAGS
 
@@ -72,7 +72,6 @@ PROCESS_FLAGS: Final = (
 
 def subcommand(
     name: str,
-    module: str,
     summary: str,
     flags: tuple[Flag, ...],
     examples: str = "",
@@ -80,15 +79,8 @@ def subcommand(
     *,
     is_short_read: bool = False,
 ) -> Command:
-    """Returns a subcommand that runs the function `run_NAME` of a module in this package."""
-
-    async def run(session: Session) -> int:
-        function = getattr(
-            importlib.import_module(f"orchestra.features.compose.commands.{module}"), f"run_{name}"
-        )
-        code: int = await function(session)
-        return code
-
+    """Returns a subcommand that imports its code when it runs."""
+    takes_command = "COMMAND" in usage
     letters = {flag.short for flag in flags}
     shared = (flag._replace(short="") if flag.short in letters else flag for flag in PROJECT_FLAGS)
     return Command(
@@ -97,10 +89,73 @@ def subcommand(
         usage,
         (*flags, *shared),
         examples,
-        run,
-        takes_command="COMMAND" in usage,
+        partial(_run, name),
+        takes_command=takes_command,
+        complete_argument=partial(_complete_service, takes_command),
         suits_blocking_client=_is_repeatable if is_short_read else None,
     )
+
+
+async def _run(name: str, session: Session) -> int:
+    match name:
+        case "build":
+            from orchestra.features.compose.commands.image_commands import run_build as run
+        case "config":
+            from orchestra.features.compose.commands.config import run_config as run
+        case "cp":
+            from orchestra.features.compose.commands.control.copying import run_cp as run
+        case "create":
+            from orchestra.features.compose.commands.up import run_create as run
+        case "down":
+            from orchestra.features.compose.commands.lifecycle import run_down as run
+        case "exec":
+            from orchestra.features.compose.commands.exec import run_exec as run
+        case "files":
+            from orchestra.features.compose.commands.control.saved_files import run_files as run
+        case "kill":
+            from orchestra.features.compose.commands.control.signals import run_kill as run
+        case "logs":
+            from orchestra.features.compose.commands.logs import run_logs as run
+        case "ls":
+            from orchestra.features.compose.commands.listing import run_ls as run
+        case "manifests":
+            from orchestra.features.compose.commands.config import run_manifests as run
+        case "migrate":
+            from orchestra.features.compose.commands.data.migrate import run_migrate as run
+        case "pause":
+            from orchestra.features.compose.commands.control.signals import run_pause as run
+        case "port":
+            from orchestra.features.compose.commands.control.queries import run_port as run
+        case "ps":
+            from orchestra.features.compose.commands.listing import run_ps as run
+        case "pull":
+            from orchestra.features.compose.commands.image_commands import run_pull as run
+        case "restart":
+            from orchestra.features.compose.commands.control.starting import run_restart as run
+        case "rm":
+            from orchestra.features.compose.commands.control.removal import run_rm as run
+        case "run":
+            from orchestra.features.compose.commands.one_off import run_run as run
+        case "start":
+            from orchestra.features.compose.commands.control.starting import run_start as run
+        case "stop":
+            from orchestra.features.compose.commands.control.stopping import run_stop as run
+        case "unpause":
+            from orchestra.features.compose.commands.control.signals import run_unpause as run
+        case "up":
+            from orchestra.features.compose.commands.up import run_up as run
+        case "version":
+            from orchestra.features.compose.commands.control.version import run_version as run
+        case "wait":
+            from orchestra.features.compose.commands.control.queries import run_wait as run
+    return await run(session)
+
+
+def _complete_service(takes_command: bool, parsed: ParsedArguments) -> list[str]:
+    from orchestra.features.compose.commands.projects import service_names
+
+    # After its one service, such a subcommand takes a program.
+    return [] if takes_command and parsed.arguments else service_names(parsed.options)
 
 
 def _is_repeatable(session: Session) -> bool:

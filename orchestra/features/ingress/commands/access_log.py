@@ -10,12 +10,16 @@ from datetime import UTC, datetime
 from orchestra.base.errors import UsageError
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
-from orchestra.features.ingress.commands.arguments import silence_warning
 from orchestra.features.ingress.model.annotations.access_logs import ACCESS_LOG_ANNOTATION
 from orchestra.pb import insight_v1_pb2 as pb
 
 _POLL_SECONDS = 1.0
 _UNSUPPORTED_FLAGS = ("all-containers", "all-pods", "container", "limit-bytes", "previous", "selector")
+
+
+def silence_warning(node: str) -> str:
+    """Returns the warning about a node whose proxy has not been heard."""
+    return f"warning: the requests of node {node} are missing: its agent does not answer"
 
 
 def format_line(line: pb.AccessLogLine, *, prefix: bool, timestamps: bool) -> bytes:
@@ -26,7 +30,7 @@ def format_line(line: pb.AccessLogLine, *, prefix: bool, timestamps: bool) -> by
     return start.encode() + line.text + b"\n"
 
 
-async def print_access_log(session: Session, kind: str, name: str, tail: int | None, since: float) -> int:
+async def print_access_log(kind: str, session: Session, name: str, tail: int | None, since: float) -> int:
     """Prints a route's lines. `since` is a Unix time, and `tail` a number of lines from the end."""
     options = session.options
     for flag in _UNSUPPORTED_FLAGS:

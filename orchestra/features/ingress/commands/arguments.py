@@ -1,9 +1,13 @@
 """Recognizes the kinds of routes in the arguments of `top` and `logs`, without asking a master."""
 
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from orchestra.cli.session import Session
 from orchestra.features.ingress.model.annotations.access_logs import ROUTE_KINDS
 
 
-def route_kind(word: str) -> str:
+def _route_kind(word: str) -> str:
     """Returns the kind of route that a resource type such as `ing` or `httproutes` stands for, or ""."""
     name, _, qualifier = word.lower().partition(".")
     for kind, (group, plural) in ROUTE_KINDS.items():
@@ -13,6 +17,19 @@ def route_kind(word: str) -> str:
     return ""
 
 
-def silence_warning(node: str) -> str:
-    """Returns the warning about a node whose proxy has not been heard."""
-    return f"warning: the requests of node {node} are missing: its agent does not answer"
+def route_log(word: str) -> Callable[[Session, str, int | None, float], Awaitable[int]] | None:
+    """Returns the function that prints the access log, if a resource type stands for a kind of route."""
+    if not (kind := _route_kind(word)):
+        return None
+    from orchestra.features.ingress.commands.access_log import print_access_log
+
+    return partial(print_access_log, kind)
+
+
+def route_top(word: str) -> Callable[[Session, str], Awaitable[int]] | None:
+    """Returns the function that prints the traffic, if a resource type stands for a kind of route."""
+    if not (kind := _route_kind(word)):
+        return None
+    from orchestra.features.ingress.commands.traffic import top_routes
+
+    return partial(top_routes, kind)

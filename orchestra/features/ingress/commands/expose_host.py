@@ -7,12 +7,15 @@ It creates or reuses a Service, and adds the routes to an Ingress of the same na
 import contextlib
 import copy
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import AlreadyExists, Conflict, Forbidden, NotFound, OrchestraError, UsageError
+from orchestra.cli.printing.names import qualified_kind
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.from_flags import parse_key_values, parse_port_number
 from orchestra.cli.session import Session
+from orchestra.cli.verbs.expose import find_objects, service_from_flags
 from orchestra.cli.verbs.overrides import apply_overrides
 from orchestra.features.ingress.commands.expose_advice import wait_and_advise
 from orchestra.features.ingress.model import https
@@ -30,7 +33,19 @@ from orchestra.features.ingress.model.host_arguments import host_and_path, parse
 from orchestra.objects import intstr
 from orchestra.objects.codec.zero_values import same
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE
-from orchestra.objects.kinds import INGRESS, SERVICE, Kind, ObjectT, kind_of
+from orchestra.objects.kinds import (
+    DAEMON_SET,
+    DEPLOYMENT,
+    INGRESS,
+    POD,
+    REPLICA_SET,
+    REPLICATION_CONTROLLER,
+    SERVICE,
+    STATEFUL_SET,
+    Kind,
+    ObjectT,
+    kind_of,
+)
 from orchestra.objects.network.ingress_classes import class_of
 from orchestra.objects.network.private_hosts import is_private_host
 from orchestra.objects.network.sign_in import SIGN_IN, CannotProtect, read_sign_in
@@ -42,6 +57,24 @@ if TYPE_CHECKING:
 
 # How many times the write of the Ingress is attempted, if other writers conflict with it.
 _ATTEMPTS_MAX = 5
+
+
+async def expose_with_host(session: Session, changes: ChangePrinter, selector: Mapping[str, str]) -> int:
+    """Checks the flags for --host, and exposes the one named object through an Ingress."""
+    options = session.options
+    hosts_and_paths = parse_hosts_and_paths(options.host or [""], options.path, issuer=options.certificate)
+    if len(options.port) > 1 or options.protocol not in ("", "TCP"):
+        raise UsageError("--host goes with one TCP port")
+    obj, *others = await find_objects(session)
+    if others:
+        raise UsageError("--host goes with one object: expose each with a --host or a --path of its own")
+    if kind_of(obj) in (DAEMON_SET, STATEFUL_SET):
+        # kubectl cannot expose these two kinds, so they are accepted only with --host.
+        selector = selector or dict(obj.spec.selector.matchLabels)
+    elif kind_of(obj) not in (DEPLOYMENT, POD, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE):
+        raise OrchestraError(f"cannot expose a {qualified_kind(kind_of(obj))}")
+    build_service_for_port = partial(service_from_flags, session, obj, selector)
+    return await expose_host(session, changes, obj, hosts_and_paths, build_service_for_port)
 
 
 def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[tuple[str, str]]:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.features.ingress.commands.arguments import silence_warning
+from orchestra.features.ingress.commands.access_log import silence_warning
 from orchestra.pb import insight_v1_pb2 as pb
 
 _HEADER = ("NAMESPACE", "NAME", "REQUESTS/S", "4XX", "5XX", "MEDIAN", "P95")
@@ -40,7 +40,7 @@ def _latency(seconds: float) -> str:
     return f"{max(seconds * 1000, 1):.0f}ms" if seconds < 1 else f"{seconds:.1f}s"
 
 
-async def top_routes(session: Session, kind: str, name: str) -> int:
+async def top_routes(kind: str, session: Session, name: str) -> int:
     """Prints the traffic of one route, or of all routes of a kind if `name` is empty."""
     options = session.options
     for flag in _UNSUPPORTED_FLAGS:

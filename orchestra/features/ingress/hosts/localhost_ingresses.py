@@ -127,6 +127,10 @@ class LocalhostIngresses:
                 self._say(f"warning: cannot make the ingress {ingress.metadata.name}: {error}")
         return created
 
+    async def publish(self, service: core.Service) -> list[str]:
+        """Creates the Ingress for a Service. Returns a line with its URL or a warning."""
+        return await self.report_urls(await self.create_for([service]))
+
     async def report_urls(self, ingresses: Sequence[networking.Ingress] | None = None) -> list[str]:
         """Tests each host of the Ingresses, by default of all. Returns a line with its URL or a warning."""
         if ingresses is None:

@@ -10,7 +10,7 @@ import codecs
 import json
 import re
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
@@ -22,7 +22,6 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.client import Client
 from orchestra.client.waiting.unready import unready_reason
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.features.ingress.hosts.localhost_ingresses import LocalhostIngresses
 from orchestra.features.registry.building.build import Recipe, build_and_check
 from orchestra.features.registry.building.folders import IGNORED_BY_DEFAULT
 from orchestra.hosts.local.cluster import LocalCluster
@@ -34,6 +33,9 @@ from orchestra.objects.manifests import load_documents
 
 if TYPE_CHECKING:
     from orchestra.pb import core
+
+# Gives a Service a host name, and returns a line with its URL or a warning.
+_Publish = Callable[["core.Service"], Awaitable[list[str]]]
 
 # Changes are collected until there has been none for this long, because an editor saves in several steps.
 _QUIET_MS: Final = 50
@@ -107,8 +109,8 @@ class WatchedFolder:
         # The tasks that print pods' logs, by the pod's name and its restart count.
         self._log_tasks: dict[tuple[str, int], asyncio.Task[None]] = {}
 
-    async def run(self, ingresses: LocalhostIngresses | None = None) -> None:
-        """Runs until it is cancelled. With `ingresses`, it also creates an Ingress for http://NAME.localhost.
+    async def run(self, publish: _Publish | None = None) -> None:
+        """Runs until it is cancelled. With `publish`, it also creates an Ingress for http://NAME.localhost.
 
         Raises: OrchestraError if it cannot create the Service or watch the folder.
         """
@@ -124,7 +126,7 @@ class WatchedFolder:
             await first_of(
                 self._watch_files(),
                 self._run_versions(),
-                self._announce(ingresses, service),
+                self._announce(publish, service),
                 watch_objects_until(self._client, POD, _NAMESPACE, self._report, seconds=None),
             )
         finally:
@@ -133,17 +135,17 @@ class WatchedFolder:
             if self._log_tasks:
                 await asyncio.wait(self._log_tasks.values())
 
-    async def _announce(self, ingresses: LocalhostIngresses | None, service: "core.Service") -> None:
+    async def _announce(self, publish: _Publish | None, service: "core.Service") -> None:
         """Creates the Ingress for NAME.localhost, and prints its URL once that works. It never returns.
 
         If that fails, it prints warnings, and tries again the next time that a pod is seen to be ready.
         """
         printed: list[str] = []
-        while ingresses and all(line.startswith("warning") for line in printed):
+        while publish and all(line.startswith("warning") for line in printed):
             await self._is_ready.wait()
             self._is_ready.clear()
             try:
-                lines = await ingresses.report_urls(await ingresses.create_for([service]))
+                lines = await publish(service)
             except OrchestraError as error:
                 lines = [f"warning: cannot give {self._name} a name under localhost: {error}"]
             if lines != printed:

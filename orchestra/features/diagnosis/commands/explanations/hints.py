@@ -105,6 +105,15 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
     return [printable(f"pod/{pods[0].metadata.name} gets no node: {why}")]
 
 
+async def description_hint(session: Session, obj: ApiObject) -> list[str]:
+    """Returns the `scheduling_hint` for `describe`, and lets a short read go on if there is none."""
+    if not await unschedulable_pods(session, obj):
+        return []
+    # The hint needs asyncio. During a short read, this call raises, and the command is run again.
+    session.require_event_loop()
+    return await scheduling_hint(session, obj)
+
+
 async def print_scheduling_hints(session: Session, obj: ApiObject, explained: set[str]) -> None:
     """Polls a workload's pods until cancelled, and prints a hint on stderr when some stay unschedulable.
 
