@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.features.backups.control.settings import BackupSettings
+from orchestra.features.maintenance.control.settings import MaintenanceSettings
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.objects.pods.fencing import SITE_CUT_TIMEOUT_MS
 from orchestra.security.access.filters.audit import AuditSettings
@@ -16,8 +17,7 @@ from orchestra.security.pki.acme_settings import AcmeSettings
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 if TYPE_CHECKING:
-    from orchestra.features.node_autoscaler.shapes import NodeShape
-    from orchestra.objects.nodes.maintenance_windows import Window
+    from orchestra.features.node_autoscaler.shapes import NodeAutoscalerSettings
     from orchestra.security.access.oidc.settings import AuthenticationSettings
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
@@ -26,34 +26,6 @@ PROGRESS_SECONDS = 600.0
 HISTORY_SECONDS = 30.0
 # These can be listened on, but not connected to from other machines.
 _WILDCARDS = ("0.0.0.0", "[::]", "::", "*")
-
-
-@dataclass(frozen=True, slots=True)
-class NodeAutoscalerSettings:
-    """The settings of the node autoscaler, which runs a user-supplied program to add and remove machines."""
-
-    # The provider program and its arguments.
-    command: tuple[str, ...]
-    # The types of machine that the program can create.
-    shapes: "tuple[NodeShape, ...]"
-    # How long a node has to be unneeded before it is drained.
-    idle_seconds: float
-    # The timeout for each of these: a run of the program, the join of a new node, and a drain.
-    timeout_seconds: float
-
-
-@dataclass(frozen=True, slots=True)
-class MaintenanceSettings:
-    """The automatic maintenance of nodes that the leader performs."""
-
-    # Whether nodes that need a reboot are rebooted automatically.
-    auto_reboot: bool = False
-    # When automatic reboots may start. None means at any time.
-    reboot_window: "Window | None" = None
-    # How often pods are rebalanced between nodes, or 0 for never.
-    rebalance_seconds: float = 0
-    # None turns the node autoscaler off.
-    node_autoscaler: NodeAutoscalerSettings | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +69,8 @@ class MasterSettings:
     # The pod and Service address ranges that the flags request. Those in effect are read from the store.
     ranges: ClusterRanges = field(default_factory=ClusterRanges)
     maintenance: MaintenanceSettings = field(default_factory=MaintenanceSettings)
+    # None turns the node autoscaler off.
+    node_autoscaler: "NodeAutoscalerSettings | None" = None
     # Whether a new cluster is created without TLS and authentication. An existing cluster ignores it.
     insecure: bool = False
     # The file with this master's private key and the cluster's signing and encryption keys. With an external

@@ -17,6 +17,7 @@ from orchestra.cli.daemons.flag_sources import CONFIG
 from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE, Flag
 from orchestra.features.backups.commands import backup_flags
 from orchestra.features.maintenance.commands import maintenance_flags
+from orchestra.features.node_autoscaler import commands as autoscaler_flags
 from orchestra.master.settings import (
     HISTORY_SECONDS,
     PROGRESS_SECONDS,
@@ -131,6 +132,7 @@ FLAGS = (
     METRICS_LISTEN,
     *backup_flags.FLAGS,
     *maintenance_flags.FLAGS,
+    *autoscaler_flags.FLAGS,
     *ETCD_FLAGS,
     *security_flags.FLAGS,
     *oidc_flags.FLAGS,
@@ -214,6 +216,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         progress_seconds=options.watch_progress_notify_interval,
         metrics_listen=_address("--metrics-listen", options.metrics_listen) if options.metrics_listen else "",
         maintenance=maintenance_flags.maintenance_settings(options),
+        node_autoscaler=autoscaler_flags.autoscaler_settings(options),
         etcd=etcd,
         etcd_access=etcd_access,
         ranges=network_flags.requested_ranges(options),

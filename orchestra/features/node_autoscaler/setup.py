@@ -4,9 +4,10 @@ from functools import partial
 
 from orchestra.features.node_autoscaler.controller import NodeAutoscaler
 from orchestra.features.node_autoscaler.provider import Provider, run_program
+from orchestra.features.node_autoscaler.shapes import NodeAutoscalerSettings
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
-from orchestra.master.settings import NodeAutoscalerSettings, host_of
+from orchestra.master.settings import host_of
 from orchestra.pb import core
 
 _ROLE_LABELS = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")

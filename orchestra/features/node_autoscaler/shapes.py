@@ -1,4 +1,4 @@
-"""The node autoscaler's shapes, and the parser of the YAML file that declares them (--node-shapes).
+"""The node autoscaler's settings and shapes, and the parser of the shapes' YAML file (--node-shapes).
 
 `docs/how-to/nodes-by-demand.md` describes the file. A *restricted* label is a label that a node may not set
 on itself, as under Kubernetes' NodeRestriction admission plugin.
@@ -98,6 +98,20 @@ class NodeShape:
 def shape_name(node: core.Node) -> str:
     """Returns the name of the shape in a node's label, or ""."""
     return node.metadata.labels.get(SHAPE_LABEL, "")
+
+
+@dataclass(frozen=True, slots=True)
+class NodeAutoscalerSettings:
+    """The settings of the node autoscaler, which runs a user-supplied program to add and remove machines."""
+
+    # The provider program and its arguments.
+    command: tuple[str, ...]
+    # The types of machine that the program can create.
+    shapes: tuple[NodeShape, ...]
+    # How long a node has to be unneeded before it is drained.
+    idle_seconds: float
+    # The timeout for each of these: a run of the program, the join of a new node, and a drain.
+    timeout_seconds: float
 
 
 def parse_shapes(text: str) -> tuple[NodeShape, ...]:

@@ -94,7 +94,7 @@ class MasterServices:
         start("drains", partial(parts.server.drains.lead, partial(create_drainer, plane)))
         start("controller/reboot", reboots_controller(backend, lambda: parts.live.value.maintenance, plane))
         start("rebalancer", rebalancer(lambda: parts.live.value.maintenance, plane).run)
-        if (autoscaler_settings := parts.live.value.maintenance.node_autoscaler) is not None:
+        if (autoscaler_settings := parts.live.value.node_autoscaler) is not None:
 
             def node_autoscaler() -> Factory[Runnable]:
                 from orchestra.features.node_autoscaler.setup import create_node_autoscaler

@@ -4,8 +4,8 @@ from collections import Counter
 from functools import partial
 from typing import Any
 
+from orchestra.features.maintenance.control.settings import MaintenanceSettings
 from orchestra.features.maintenance.control.setup import rebalancer, reboots_controller
-from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.nodes import reboots
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS

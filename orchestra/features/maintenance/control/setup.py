@@ -8,11 +8,11 @@ from orchestra.aio.actor import Actor, Factory, OnDemand
 from orchestra.aio.loading import import_in_thread
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.features.maintenance.control.rebalancer import Rebalancer
+from orchestra.features.maintenance.control.settings import MaintenanceSettings
 from orchestra.features.volume_copies.control.inputs import VolumeObserver
 from orchestra.informers.first_use import FirstUse
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
-from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.kinds import NODE
 from orchestra.objects.nodes.reboots import Reboot, has_pending_reboot
 from orchestra.pb import agent_v1_pb2 as agent
