@@ -136,7 +136,7 @@ class Agent:
                     parts.registry,
                     parts.context.volumes,
                     parts.csi,
-                    parts.context.mirrors,
+                    parts.context.drbd,
                     parts.store,
                     death_notice,
                     self._stop_pod_updates,

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from orchestra_agent.features.component_metrics.ports import ComponentPorts
     from orchestra_agent.features.compose.docker_socket.sockets import DockerSockets
     from orchestra_agent.features.compose.separator import Separator
-    from orchestra_agent.features.drbd.dependencies import MirrorDependencies
-    from orchestra_agent.features.drbd.manager import MirrorManager
+    from orchestra_agent.features.drbd.dependencies import DrbdDependencies
+    from orchestra_agent.features.drbd.manager import DrbdManager
     from orchestra_agent.features.ingress.manager import IngressManager
     from orchestra_agent.features.mesh.sites import SiteSupport
     from orchestra_agent.features.published_ports.publisher import PortPublisher
@@ -250,10 +250,10 @@ def folder_guard(context: WorkerContext, session: MasterSession) -> Factory[Fold
     )
 
 
-def mirrors(dependencies: MirrorDependencies) -> Factory[MirrorManager]:
-    from orchestra_agent.features.drbd.manager import MirrorManager
+def drbd(dependencies: DrbdDependencies) -> Factory[DrbdManager]:
+    from orchestra_agent.features.drbd.manager import DrbdManager
 
-    return partial(MirrorManager, dependencies)
+    return partial(DrbdManager, dependencies)
 
 
 def pod_certificates(node: str, api: NodeApi, identity: NodeIdentity) -> Factory[CertificateManager]:

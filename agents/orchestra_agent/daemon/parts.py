@@ -27,8 +27,8 @@ from orchestra_agent.daemon.node_status import NodeStatus
 from orchestra_agent.daemon.persistence import Persistence
 from orchestra_agent.daemon.reporter import NodeReporter
 from orchestra_agent.daemon.updates import UpdateHandler
-from orchestra_agent.features.drbd.dependencies import MirrorDependencies
-from orchestra_agent.features.drbd.support import MirrorSupport
+from orchestra_agent.features.drbd.dependencies import DrbdDependencies
+from orchestra_agent.features.drbd.support import DrbdSupport
 from orchestra_agent.features.mesh.membership import MeshMembership, registered_address
 from orchestra_agent.features.published_ports.sources import PublisherSources
 from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
@@ -151,7 +151,7 @@ class AgentParts:
             self.store.save_loopback,
         )
         self.memory_trimmer = memory.MemoryTrimmer()
-        self.mirror_support = MirrorSupport(self.reporter.node_changed)
+        self.drbd_support = DrbdSupport(self.reporter.node_changed)
         self.disk_monitor = DiskMonitor(settings.data_dir, self.reporter.node_changed)
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
 
@@ -293,7 +293,7 @@ class AgentParts:
         self.known_volumes = KnownVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
-        mirrors = MirrorDependencies(
+        drbd = DrbdDependencies(
             settings,
             self.context.volumes,
             running_pod=self.registry.running_pod,
@@ -301,15 +301,15 @@ class AgentParts:
             kill_pod=self.registry.kill,
             has_cgroups=lambda: bool(runtime.cgroups.version),
             save_volume=self.known_volumes.save,
-            send_reports=self.session.outbox.report_mirrors,
+            send_reports=self.session.outbox.report_drbd_volumes,
             accept_packets=partial(self.network.firewall.accept, "mirrors"),
         )
-        self.mirrors = self.context.mirrors = OnDemand(partial(features.mirrors, mirrors))
+        self.drbd = self.context.drbd = OnDemand(partial(features.drbd, drbd))
         self.folder_guard = OnDemand(partial(features.folder_guard, self.context, self.session))
         self.context.folder_guard = self.folder_guard
         # `spawner_root` is "" if the spawner shares the agent's mount namespace. Otherwise containers get
         # their volumes by bind mounts.
-        folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root), mirrors=self.mirrors)
+        folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root), drbd=self.drbd)
         self.provisioner = VolumeProvisioner(
             settings.name, self.context.volumes, folders, self.session.outbox.report_volume
         )
@@ -370,7 +370,7 @@ class AgentParts:
                 *self.evictions.conditions(),
                 self.disk_monitor.condition(self.clock.wall_ns()),
                 *self.rebooter.conditions(self.clock.wall_ns()),
-                self.mirror_support.condition(self.clock.wall_ns()),
+                self.drbd_support.condition(self.clock.wall_ns()),
                 *self.crash_loops.conditions(self.clock.wall_ns()),
                 *(self.node_views.actor.conditions(self.clock.wall_ns()) if self.node_views.actor else ()),
             ],

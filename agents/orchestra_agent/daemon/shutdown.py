@@ -26,7 +26,7 @@ from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.kubelet_views import kubelet_paths
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.persistent_volumes.drbd_control import MirrorControl
+from orchestra_agent.volumes.persistent_volumes.drbd_control import DrbdControl
 
 if TYPE_CHECKING:
     from orchestra_agent.pods.worker import PodWorker
@@ -39,7 +39,7 @@ RESTART_SECONDS: Final = 60
 # How long CSI drivers get to unstage the volumes of stopped pods, before their own pods are stopped.
 _UNSTAGE_SECONDS: Final = 5.0
 # How long the mirrored volumes get to be unmounted and disconnected when the machine shuts down.
-_MIRRORS_SECONDS: Final = 20.0
+_DRBD_SECONDS: Final = 20.0
 
 
 def _needs_long_lease(worker: "PodWorker") -> bool:
@@ -64,7 +64,7 @@ class AgentShutdown:
     registry: PodRegistry
     volumes: VolumeCatalog
     csi: "OnDemand[CsiManager]"
-    mirrors: OnDemand[MirrorControl] | None
+    drbd: OnDemand[DrbdControl] | None
     store: NodeStateStore
     death_notice: DeathNoticeUpdater
     # Called before the agent stops its pods. From then on, the agent starts no pod and reports no pod's
@@ -150,9 +150,9 @@ class AgentShutdown:
             stopping_others.cancel()
         left_s = max(seconds - (loop.time() - began), critical_s)
         await node_shutdown.stop_pods(self.registry, left_s, critical_s)
-        notify.extend_stop_timeout(_MIRRORS_SECONDS)
-        if (drbd := actor_of(self.mirrors)) is not None:
-            await drbd.shut_down(_MIRRORS_SECONDS)
+        notify.extend_stop_timeout(_DRBD_SECONDS)
+        if (drbd := actor_of(self.drbd)) is not None:
+            await drbd.shut_down(_DRBD_SECONDS)
 
     def _may_stop_early(self, worker: "PodWorker") -> bool:
         """Whether a pod is not critical, and neither uses a CSI volume nor can be a CSI driver."""

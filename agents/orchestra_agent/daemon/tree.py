@@ -86,9 +86,9 @@ async def start_tree(
     start("known-volumes", parts.known_volumes.run)
     start("host-folders", parts.folder_guard)
     start("unfinished-restores", partial(_remove_abandoned_restores, parts))
-    start("mirrors", parts.mirrors)
-    start("first-mirror", partial(_wait_for_first_mirror, parts))
-    start("mirror-support", parts.mirror_support.run)
+    start("mirrors", parts.drbd)
+    start("first-mirror", partial(_wait_for_first_drbd_volume, parts))
+    start("mirror-support", parts.drbd_support.run)
     start("restore-grace", parts.updates.run)
     start("scale-to-zero", parts.waker)
     start("traffic-probes", parts.traffic_probes)
@@ -158,10 +158,10 @@ def _network(parts: AgentParts) -> Branch:
     return branch
 
 
-async def _wait_for_first_mirror(parts: AgentParts) -> None:
+async def _wait_for_first_drbd_volume(parts: AgentParts) -> None:
     catalog = parts.context.volumes
     await catalog.wait_for(lambda: any(map(volumes.is_mirrored, catalog.volumes.values())))
-    parts.mirrors.needed.set()
+    parts.drbd.needed.set()
 
 
 async def _remove_abandoned_restores(parts: AgentParts) -> None:

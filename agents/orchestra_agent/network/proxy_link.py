@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, Name
     from orchestra_agent.network.exposure.clients import Clients
 
-# These three are as in `ingress/haproxy/desired.py`.
+# These three are as in `features/ingress/haproxy/desired.py`.
 HostKey = tuple[str, str, bool]
 ServicePort = tuple[str, str, int]
 Address = tuple[str, int]

@@ -25,7 +25,7 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.persistent_volumes.drbd_control import MirrorControl
+from orchestra_agent.volumes.persistent_volumes.drbd_control import DrbdControl
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ class WorkerContext:
     # Supplies the volume sources `podCertificate`. With None, a pod with such a source does not start.
     certificates: "OnDemand[CertificateManager] | None" = None
     # Replicates volumes synchronously. It is None in tests that need no such volume.
-    mirrors: OnDemand[MirrorControl] | None = None
+    drbd: OnDemand[DrbdControl] | None = None
     # Keeps pods from starting on a host folder that lacks their data. With None, nothing is checked.
     folder_guard: "OnDemand[FolderGuard] | None" = None
     # Shows the pods' volumes in the kubelet's folder, for backup tools.

@@ -86,7 +86,7 @@ class PodProvisioner:
                 context.mount_namespace,
                 partial(context.record, pod, "Normal"),
                 context.volume_views,
-                context.mirrors,
+                context.drbd,
                 context.folder_guard,
             ),
             context.csi,

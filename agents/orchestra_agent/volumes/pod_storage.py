@@ -43,7 +43,7 @@ class PodStorage:
         self._catalog = access.catalog
         self._persistent = PersistentVolumes(pod, directory, access, spawner_root)
         self._csi = csi
-        self._mirrors = access.mirrors
+        self._drbd = access.drbd
 
     @property
     def has_csi_volumes(self) -> bool:
@@ -103,10 +103,10 @@ class PodStorage:
             log.warning("cannot unmount a pod's volume", pod=pod.metadata.name, why=error)
         if (csi := actor_of(self._csi)) is not None:
             csi.release(pod)
-        if (mirrors := actor_of(self._mirrors)) is not None:
+        if (drbd := actor_of(self._drbd)) is not None:
             # A pod that has ended must lose nothing if its machine is then switched off.
             for name in self._catalog.used_by(pod.metadata.uid):
-                await mirrors.flush(name)
+                await drbd.flush(name)
         self._catalog.use(pod.metadata.uid, volumes=set())
 
     async def wait_until_unpublished(self, pod: core.Pod) -> None:

@@ -56,7 +56,7 @@ async def wake_all(agent: Agent) -> None:
     parts = agent.parts
     (parts.plugins.root.path / "plugins_registry/driver").mkdir()
     features = (
-        *(parts.devices.devices, parts.devices.claims, parts.csi, parts.mirrors, parts.long_lease),
+        *(parts.devices.devices, parts.devices.claims, parts.csi, parts.drbd, parts.long_lease),
         *(parts.kept_logs, parts.loads, parts.sites, parts.ingress, parts.vpn, parts.published_ports),
         *(parts.component_metrics, parts.mesh.node, parts.network.policies.enforcer),
         *(parts.traffic_probes, parts.faults, parts.docker_sockets, parts.compose_networks),

@@ -9,7 +9,7 @@ from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 
 @dataclass(frozen=True, slots=True)
-class MirrorDependencies:
+class DrbdDependencies:
     """The agent's components that mirrored volumes use."""
 
     settings: AgentSettings

@@ -13,7 +13,7 @@ from orchestra.objects import volumes
 from orchestra.objects.volumes.drbd import MIRROR_FOLDER
 from orchestra.pb import storage
 from orchestra_agent.features.drbd.services import WorkerServices
-from orchestra_agent.features.drbd.worker import MirrorWorker
+from orchestra_agent.features.drbd.worker import DrbdWorker
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.known_volumes import saved_volumes
@@ -53,7 +53,7 @@ async def take_down_copies(data_dir: Path, stopping_containers: asyncio.Task[int
         protect_link=_do_nothing,
         report_changed=lambda: None,
     )
-    workers = [MirrorWorker(volume, services) for volume in _volumes_with_copies(data_dir)]
+    workers = [DrbdWorker(volume, services) for volume in _volumes_with_copies(data_dir)]
     for worker in workers:
         worker.leave()
     try:

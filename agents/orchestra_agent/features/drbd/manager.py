@@ -13,14 +13,14 @@ from orchestra.objects.volumes.drbd_readiness import record_of
 from orchestra.pb import storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReports
 from orchestra_agent.features.drbd import file_system
-from orchestra_agent.features.drbd.dependencies import MirrorDependencies
+from orchestra_agent.features.drbd.dependencies import DrbdDependencies
 from orchestra_agent.features.drbd.firewall import Link, LinkFirewall
 from orchestra_agent.features.drbd.pod_guard import kill_processes
 from orchestra_agent.features.drbd.resource import read_devices
 from orchestra_agent.features.drbd.services import WorkerServices
-from orchestra_agent.features.drbd.worker import MirrorWorker
+from orchestra_agent.features.drbd.worker import DrbdWorker
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.persistent_volumes.drbd_control import MirrorControl
+from orchestra_agent.volumes.persistent_volumes.drbd_control import DrbdControl
 
 log = get_logger("agent.mirrors")
 
@@ -32,10 +32,10 @@ _FIREWALL_SECONDS: Final = 15.0
 _FLUSH_SECONDS: Final = 30.0
 
 
-class MirrorManager(MirrorControl):
+class DrbdManager(DrbdControl):
     """The mirrored volumes of one node."""
 
-    def __init__(self, agent: MirrorDependencies) -> None:
+    def __init__(self, agent: DrbdDependencies) -> None:
         self._agent = agent
         self._catalog = agent.catalog
         self._services = WorkerServices(
@@ -47,7 +47,7 @@ class MirrorManager(MirrorControl):
             report_changed=self._send_reports,
         )
         # The workers and their tasks, by the volume's name.
-        self._workers: dict[str, MirrorWorker] = {}
+        self._workers: dict[str, DrbdWorker] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         # What was last sent: the reports without their durations, and the volumes that were disconnected.
         self._sent: tuple[MirrorReports, list[str]] = MirrorReports(), []
@@ -97,11 +97,11 @@ class MirrorManager(MirrorControl):
                 worker.wake()
         for name, volume in self._catalog.volumes.items():
             if name not in self._workers and self._has_copy(volume) and not self._is_shutting_down:
-                self._workers[name] = MirrorWorker(volume, self._services)
+                self._workers[name] = DrbdWorker(volume, self._services)
                 self._tasks[name] = tasks.create_task(self._workers[name].run())
                 self._tasks[name].add_done_callback(lambda _: self._changed.set())
 
-    def _is_abandoned(self, worker: MirrorWorker, volume: storage.PersistentVolume | None) -> bool:
+    def _is_abandoned(self, worker: DrbdWorker, volume: storage.PersistentVolume | None) -> bool:
         """Whether a worker's copy is no longer part of any volume."""
         if not self._catalog.is_current or self._catalog.is_outdated(worker.name):
             return False
@@ -188,7 +188,7 @@ class MirrorManager(MirrorControl):
     async def flush(self, name: str) -> None:
         """Waits for a limited time until the writes that an ended pod has left in the cache are on disk."""
         worker = self._workers.get(name)
-        if worker is None or name not in self._catalog.usable_mirrors:
+        if worker is None or name not in self._catalog.usable_drbd_volumes:
             return
         try:
             async with asyncio.timeout(_FLUSH_SECONDS):
@@ -203,7 +203,7 @@ class MirrorManager(MirrorControl):
             self._workers[volume.metadata.name].leave()
             await asyncio.wait([task])
         # An earlier agent process may have left the resource, for which this one has had no worker.
-        worker = MirrorWorker(volume, self._services)
+        worker = DrbdWorker(volume, self._services)
         worker.leave()
         await worker.run()
 

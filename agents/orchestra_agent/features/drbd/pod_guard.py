@@ -67,7 +67,7 @@ class PodGuard:
         elif self.pods_killed_serial:
             self._report(view.mirror.serial)
         elif view.device is not None and view.device.is_primary:
-            self._services.catalog.set_mirror_size(self._name, None)
+            self._services.catalog.set_drbd_size(self._name, None)
             if await self._services.stop_pods(self._name, DEPOSED_MESSAGE, False):
                 self._report(view.mirror.serial)
         if view.device is None or not view.device.is_suspended:

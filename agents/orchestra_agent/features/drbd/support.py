@@ -1,7 +1,7 @@
 """Finds out whether this machine can hold copies of mirrored volumes: the Node condition MirrorsSupported.
 
 Every agent runs this, so it only reads a few files. It starts no program, loads no kernel module, and does
-not import the package `volumes.mirrors`, whose requirements it checks. `features/drbd/hosts.py` checks the
+not import the rest of this package, whose requirements it checks. `features/drbd/hosts.py` checks the
 same on machines without an agent, and installs what is missing.
 """
 
@@ -113,7 +113,7 @@ def _why_unsupported() -> str:
     return missing_requirements(Path("/"), os.uname().release, [*os.get_exec_path(), "/usr/sbin", "/sbin"])
 
 
-class MirrorSupport:
+class DrbdSupport:
     """Provides the Node condition. `changed` is called when it has changed."""
 
     def __init__(self, changed: Callable[[], None], check: Callable[[], str] = _why_unsupported) -> None:

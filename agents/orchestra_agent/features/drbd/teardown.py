@@ -32,7 +32,7 @@ class Teardown:
 
     async def try_clean_demotion(self) -> None:
         """Unmounts an unused volume while its writes still work, so that the next mount needs no recovery."""
-        self._catalog.set_mirror_size(self._name, None)
+        self._catalog.set_drbd_size(self._name, None)
         volume = self._catalog.volumes.get(self._name)
         if volume is not None and volumes.is_marked_for_erasure(volume):
             await self._wait_for_primary_to_leave()
@@ -56,7 +56,7 @@ class Teardown:
 
     async def force(self) -> None:
         """Takes the copy from DRBD, without waiting for the other node or acknowledging a blocked write."""
-        self._catalog.set_mirror_size(self._name, None)
+        self._catalog.set_drbd_size(self._name, None)
         device = self._resource.device()
         if device is None:
             return

@@ -38,7 +38,7 @@ _RETRY_MAX_MS: Final = 10_000
 _OVERWRITTEN_POLL_SECONDS: Final = 15.0
 
 
-class MirrorWorker:
+class DrbdWorker:
     """One volume's copy on this node. The caller runs `run`, and calls `wake` after each change."""
 
     def __init__(self, volume: storage.PersistentVolume, services: WorkerServices) -> None:
@@ -325,7 +325,7 @@ class MirrorWorker:
             file_system.link_data(self.files.home)
         is_writable = view.device is not None and not view.device.is_suspended
         is_usable = is_mounted and is_writable and mirror.state != drbd.HANDOVER
-        self._catalog.set_mirror_size(self.name, self.mounter.file_system_size if is_usable else None)
+        self._catalog.set_drbd_size(self.name, self.mounter.file_system_size if is_usable else None)
 
     def _report_on(self, view: NodeView) -> None:
         mirror = view.mirror

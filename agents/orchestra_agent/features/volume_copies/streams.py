@@ -97,7 +97,7 @@ def _why_mirror_unready(
         CopyCommand.CHECK,
         CopyCommand.INSTALL_MIRRORED,
     )
-    if (fills_mirror or (uses_data and uses_mirror)) and command.volume not in catalog.usable_mirrors:
+    if (fills_mirror or (uses_data and uses_mirror)) and command.volume not in catalog.usable_drbd_volumes:
         why = drbd.why_not_redundant(volume)
         return f"the mirrored volume is not mounted: {why}" if why else "the mirrored volume is not mounted"
     return ""
@@ -170,8 +170,8 @@ async def run_command(
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
     await _until_safe(command, catalog, node=settings.name)
-    if drbd.MIRROR_FOLDER in command.folders and context.mirrors is not None:
-        await (await context.mirrors.get()).take_down(catalog.volumes[command.volume])
+    if drbd.MIRROR_FOLDER in command.folders and context.drbd is not None:
+        await (await context.drbd.get()).take_down(catalog.volumes[command.volume])
     home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
     if command.verb == CopyCommand.LOOK and _will_be_mounted(catalog.volumes[command.volume], home):
         # Before the mount, the answer would be that the data is lost.

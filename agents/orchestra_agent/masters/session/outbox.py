@@ -58,8 +58,8 @@ class AgentOutbox:
         self._published_ports: wire.PublishedPortsReport | None = None
         self._published_ports_sent = False
         # The newest encoded reports on the node's mirrored volumes. Every new stream sends them again.
-        self._mirrors: bytes | None = None
-        self._mirrors_sent = False
+        self._drbd_reports: bytes | None = None
+        self._drbd_reports_sent = False
         # The CPU and memory usage of pods, for autoscalers.
         self._loads: deque[wire.LoadReport] = deque(maxlen=_LOAD_REPORTS_MAX)
         # NAMESPACE/NAME of the Services whose workloads should be scaled up from zero.
@@ -164,10 +164,10 @@ class AgentOutbox:
         self._proxy_sent = False
         self._changed.set()
 
-    def report_mirrors(self, reports: bytes) -> None:
+    def report_drbd_volumes(self, reports: bytes) -> None:
         """Queues an encoded MirrorReports message, in place of an older one."""
-        self._mirrors = reports
-        self._mirrors_sent = False
+        self._drbd_reports = reports
+        self._drbd_reports_sent = False
         self._changed.set()
 
     def report_published_ports(self, report: wire.PublishedPortsReport) -> None:
@@ -213,7 +213,7 @@ class AgentOutbox:
         self._idle.clear()
         self._node = None
         self._volumes_in_use = None
-        self._shutdown_sent = self._proxy_sent = self._published_ports_sent = self._mirrors_sent = False
+        self._shutdown_sent = self._proxy_sent = self._published_ports_sent = self._drbd_reports_sent = False
 
     async def wait_for_more(self, *, closing: bool) -> None:
         """Pauses before `send`, so that further reports can join the batch.
@@ -228,9 +228,9 @@ class AgentOutbox:
     async def send(self, write: Callable[[wire.AgentMessage], Awaitable[None]]) -> None:
         """Writes everything that was queued before the call."""
         # These go first, because a pod's writes may be blocked until the master has answered.
-        if self._mirrors is not None and not self._mirrors_sent:
-            self._mirrors_sent = True
-            await write(wire.AgentMessage(mirror_reports=self._mirrors))
+        if self._drbd_reports is not None and not self._drbd_reports_sent:
+            self._drbd_reports_sent = True
+            await write(wire.AgentMessage(mirror_reports=self._drbd_reports))
         if self._services_to_wake:
             services, self._services_to_wake = sorted(self._services_to_wake), set()
             await write(wire.AgentMessage(wake=wire.Wake(services=services)))

@@ -48,8 +48,8 @@ RELAY_TABLE: Final = 206
 MESH_ONLY_TABLE: Final = 207
 BYPASSABLE_TABLE: Final = 208
 MESH_TABLES: Final = (RELAY_TABLE, MESH_ONLY_TABLE, BYPASSABLE_TABLE)
-# The routing table and the priorities of the rules that `vpn/routes.py` explains. These rules come early, so
-# that no rule of another program routes a packet past them.
+# The routing table and the priorities of the rules that `features/vpn/routes.py` explains. These rules come
+# early, so that no rule of another program routes a packet past them.
 VPN_UNCHECKED_TABLE: Final = 209
 VPN_RULE_PRIORITIES: Final = range(100, 102)
 # How long the kernel tracks a TCP connection that only one peer has closed. This is kube-proxy's default.

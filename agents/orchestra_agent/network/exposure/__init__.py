@@ -2,5 +2,5 @@
 
 Three parts enforce it: nftables for ports, pods and cluster IPs (`netfilter/exposure_rules.py`), the
 userspace proxy for its own sockets, because a node may lack nftables, and HAProxy for host names
-(`ingress/haproxy/exposure.py`).
+(`features/ingress/haproxy/exposure.py`).
 """

@@ -46,8 +46,8 @@ class VolumeCatalog:
         # The volumes that the node has erased, but that a store restored from a backup lists again.
         self.erased: set[str] = set()
         # The mirrored volumes that are mounted and writable on this node, by name. The value is the size in
-        # bytes that the file system is known to have. The package `volumes.mirrors` maintains it.
-        self.usable_mirrors: dict[str, int] = {}
+        # bytes that the file system is known to have. `features/drbd` maintains it.
+        self.usable_drbd_volumes: dict[str, int] = {}
         # By uid, the pods that may have a path of the node open, as a hostPath or through a claim.
         self.host_path_users: dict[str, core.Pod] = {}
         # The real paths of the host folders that are being restored. No pod starts with one.
@@ -94,12 +94,12 @@ class VolumeCatalog:
             self.volumes[volume] = copy_of(self.volumes[volume])
             self._notify()
 
-    def set_mirror_size(self, volume: str, size: int | None) -> None:
-        """Updates `usable_mirrors`. None means that pods cannot start with the volume."""
-        if self.usable_mirrors.get(volume) != size:
-            self.usable_mirrors.pop(volume, None)
+    def set_drbd_size(self, volume: str, size: int | None) -> None:
+        """Updates `usable_drbd_volumes`. None means that pods cannot start with the volume."""
+        if self.usable_drbd_volumes.get(volume) != size:
+            self.usable_drbd_volumes.pop(volume, None)
             if size is not None:
-                self.usable_mirrors[volume] = size
+                self.usable_drbd_volumes[volume] = size
             self._notify()
 
     def volume_of(self, namespace: str, name: str) -> storage.PersistentVolume | None:

@@ -6,7 +6,7 @@ from orchestra.aio.actor import Actor
 from orchestra.pb import storage
 
 
-class MirrorControl(Actor):
+class DrbdControl(Actor):
     @abstractmethod
     async def flush(self, name: str) -> None:
         """Writes the cached data of a volume to disk, if it is mirrored."""

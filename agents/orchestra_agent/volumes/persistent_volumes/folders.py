@@ -27,7 +27,7 @@ from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.persistent_volumes.drbd_control import MirrorControl
+from orchestra_agent.volumes.persistent_volumes.drbd_control import DrbdControl
 
 log = get_logger("agent.volumes")
 
@@ -83,9 +83,9 @@ class DiskFolders:
     """
 
     def __init__(
-        self, data_dir: Path, *, are_mounted: bool, mirrors: OnDemand[MirrorControl] | None = None
+        self, data_dir: Path, *, are_mounted: bool, drbd: OnDemand[DrbdControl] | None = None
     ) -> None:
-        self._mirrors = mirrors
+        self._drbd = drbd
         self._data_dir = data_dir.absolute()
         # DATA_DIR_MODE is 0o711: any user may pass through the directory, but may not list it.
         self._home_mode = 0o700 if are_mounted else DATA_DIR_MODE
@@ -109,8 +109,8 @@ class DiskFolders:
         """Removes a volume's directory with all that is in it, unless something is mounted there."""
         from orchestra.objects.volumes.copies import read_copies
 
-        if self._mirrors is not None and volumes.is_mirrored(volume):
-            await (await self._mirrors.get()).take_down(volume)
+        if self._drbd is not None and volumes.is_mirrored(volume):
+            await (await self._drbd.get()).take_down(volume)
         async with self._erasing:
             await asyncio.to_thread(_erase, self._data_dir / volumes.home_of(volume))
             # A damaged record must not keep the volume from being erased.

@@ -22,7 +22,7 @@ from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import SINGLE_POD_MESSAGE, VolumeFailure
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.persistent_volumes.drbd_control import MirrorControl
+from orchestra_agent.volumes.persistent_volumes.drbd_control import DrbdControl
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
 from orchestra_agent.volumes.sources.host_path import check_visible, provide_host_path
 
@@ -41,7 +41,7 @@ class VolumeAccess:
     record: Callable[[str, str], None] = lambda reason, message: None
     # Shows the pods' volumes in the kubelet's folder.
     views: KubeletViews = field(default_factory=KubeletViews)
-    mirrors: OnDemand[MirrorControl] | None = None
+    drbd: OnDemand[DrbdControl] | None = None
     folder_guard: "OnDemand[FolderGuard] | None" = None
 
 
@@ -85,19 +85,19 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
 
 def _check_mirror(catalog: VolumeCatalog, volume: storage.PersistentVolume, title: str) -> None:
     """Checks that a mirrored volume is mounted and writable. Raises: VolumeFailure, NotKnownYet."""
-    from orchestra.objects.volumes import drbd as mirrors
+    from orchestra.objects.volumes import drbd
 
     try:
-        mirror = mirrors.read_mirror(volume)
+        mirror = drbd.read_mirror(volume)
     except BadRequest as error:
         raise VolumeFailure(error.message) from None
-    is_usable = volume.metadata.name in catalog.usable_mirrors and mirror.state != mirrors.HANDOVER
+    is_usable = volume.metadata.name in catalog.usable_drbd_volumes and mirror.state != drbd.HANDOVER
     if is_usable or mirror.is_converting:
         return
-    why = volume.metadata.annotations.get(mirrors.DEGRADED, "")
+    why = volume.metadata.annotations.get(drbd.DEGRADED, "")
     # Only a new volume needs its peer. Any other is mounted in a moment, even if it is not redundant.
-    is_about_peer = why.startswith((f"node {mirror.peer},", f"node {mirror.peer}:", mirrors.RESYNCHRONIZING))
-    if why and not why.startswith(mirrors.CONNECTING) and not (is_about_peer and mirror.is_formatted):
+    is_about_peer = why.startswith((f"node {mirror.peer},", f"node {mirror.peer}:", drbd.RESYNCHRONIZING))
+    if why and not why.startswith(drbd.CONNECTING) and not (is_about_peer and mirror.is_formatted):
         raise VolumeFailure(f"the mirrored volume of {title} is not available: {why}")
     raise NotKnownYet(f"the mirrored volume of {title} is being mounted")
 

@@ -115,9 +115,9 @@ class VolumeProvisioner:
             is_on_hold = bool(volumes.why_held(volume))
             is_due = stores_data and not is_on_hold
             if volumes.is_mirrored(volume):
-                # The package `volumes.mirrors` first has to mount the file system with the volume's size.
+                # `features/drbd` first has to mount the file system with the volume's size.
                 size = volumes.storage_bytes(volume.spec.capacity)
-                is_due = is_due and self._catalog.usable_mirrors.get(name, -1) >= size
+                is_due = is_due and self._catalog.usable_drbd_volumes.get(name, -1) >= size
         return volume if is_due else None
 
     async def _reconcile(self, name: str) -> None:

@@ -23,7 +23,7 @@ from orchestra_agent.features.drbd.resource import Resource, are_flushes_redunda
 from orchestra_agent.features.drbd.services import WorkerServices
 from orchestra_agent.features.drbd.status import Device
 from orchestra_agent.features.drbd.steps import CopyLabel
-from orchestra_agent.features.drbd.worker import MirrorWorker
+from orchestra_agent.features.drbd.worker import DrbdWorker
 from orchestra_agent.node.pressure import EvictionSignal
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.failures import VolumeFailure
@@ -126,7 +126,7 @@ async def test_a_copy_with_a_damaged_label_can_be_taken_down(tmp_path):
         protect_link=unused,
         report_changed=lambda: None,
     )
-    worker = MirrorWorker(mirrored_volume(), services)
+    worker = DrbdWorker(mirrored_volume(), services)
     worker.files.image.parent.mkdir(parents=True)
     worker.files.image.with_name("label").write_bytes(b"short")
     with pytest.raises(VolumeFailure, match="label is damaged"):

@@ -124,7 +124,7 @@ def _start_with_mirror(why_degraded: str, *, is_mounted: bool, **record) -> None
     catalog.claims["default", "data"] = storage.PersistentVolumeClaim(
         metadata={"namespace": "default", "name": "data"}, spec={"volumeName": "pvc-1"}
     )
-    catalog.set_mirror_size("pvc-1", 1 << 30 if is_mounted else None)
+    catalog.set_drbd_size("pvc-1", 1 << 30 if is_mounted else None)
     assert bound_volume(catalog, "a", core.Pod(metadata={"namespace": "default"}), "data") is made
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.features.drbd.support import MirrorSupport, missing_requirements
+from orchestra_agent.features.drbd.support import DrbdSupport, missing_requirements
 
 PROGRAMS = "drbdsetup drbdmeta mkfs.ext4 resize2fs losetup mount umount nft modprobe"
 LOOP = "kernel/drivers/block/loop.ko.zst:\n"
@@ -75,7 +75,7 @@ async def test_an_installation_is_noticed_without_a_restart(root: Path) -> None:
     change(root, {INDEX: LOOP})
     os.utime(root / INDEX, (0, 0))
     changed = asyncio.Event()
-    support = MirrorSupport(changed.set, lambda: missing(root))
+    support = DrbdSupport(changed.set, lambda: missing(root))
     running = asyncio.create_task(support.run())
     await asyncio.sleep(60)
     assert (support.condition(0).status, changed.is_set()) == ("False", False)

@@ -58,7 +58,7 @@ def test_objections_for_a_volume_on_n1(fields, node, state, why):
     if "mirrored" in state or "converting" in state:
         write_mirror(volume, Mirror(is_converting="converting" in state))
     if "mounted" in state:
-        catalog.set_mirror_size("v", 1)
+        catalog.set_drbd_size("v", 1)
     if "used" in state:
         catalog.use("pod", {"v"})
     assert why_unsafe(CopyCommand(**{"volume": "v", "uid": "u"} | fields), catalog, node) == why
