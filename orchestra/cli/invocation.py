@@ -8,14 +8,19 @@ without stdin or a terminal can be one too.
 A BrokenPipeError, as with `| head`, is passed on to `main.py`, which exits with PIPE_CLOSED.
 """
 
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Sequence
 from typing import TextIO
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import IS_LINUX, IS_WINDOWS, linux_only_error
 from orchestra.cli.command import Command
+from orchestra.cli.config import resolve_settings
 from orchestra.cli.errors import explain_encoding_error, format_error
+from orchestra.cli.flags import FILENAME, GLOBAL_FLAGS, parse
+from orchestra.cli.ignored_input import refuse_ignored_input
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import write_text
 
 OK = 0
 FAILED = 1
@@ -147,3 +152,41 @@ def _help_hint(verb: str, message: str) -> str:
     """A reference to the verb's help, unless the message has a hint already."""
     hinted = any(word in message for word in ("see orchestra", "did you mean", "--help", "unknown command"))
     return f" (see 'orchestra {verb} --help')" if verb and not hinted else ""
+
+
+def parse_invocation(
+    command: Command, arguments: Sequence[str], *, out: TextIO | None, err: TextIO | None
+) -> Invocation | int:
+    """Parses the words after a command's name. If they ask for help, it prints that, and returns OK."""
+    parsed = parse((*command.flags, *GLOBAL_FLAGS), arguments)
+    # Only in verbs such as `exec` are the arguments after `--` a program to run in a container.
+    if not command.takes_command:
+        parsed.arguments += parsed.trailing_arguments or []
+        parsed.trailing_arguments = None
+    options = parsed.options
+    # A command that only groups subcommands (its `commands`) has nothing to run.
+    is_runnable = command.run is not None or command.run_standalone is not None
+    if options.help or not is_runnable:
+        write_text(out or sys.stdout, command.help())
+        return OK
+    refuse_ignored_input(command, parsed)
+    if command.run is not None:
+        _configure_logging(options.v)
+    context = "" if command.names_fleet else options.context
+    settings = resolve_settings(server=options.server, namespace=options.namespace, context=context)
+    session = Session(parsed, settings, verb=command.name.split()[0], out=out, err=err)
+    has_paths = command.takes_files or not parsed.given_flags.isdisjoint(("filename", "kustomize"))
+    # An argument with a dot may be a file that lacks its -f.
+    if FILENAME in command.flags and (has_paths or any("." in word for word in parsed.arguments[:1])):
+        from orchestra.cli.resources.sources import gather_sources
+
+        gather_sources(session, takes_files=command.takes_files)
+    return Invocation(command, session, verbose=bool(options.v), errors=err or sys.stderr)
+
+
+def _configure_logging(verbosity: int) -> None:
+    if verbosity > 1:
+        from orchestra.base.log import configure
+
+        # -v=2 shows info messages (verbosity 1 of `configure`), and -v=3 also debug messages (2).
+        configure(verbosity - 1)

@@ -14,9 +14,7 @@ from typing import TextIO
 from orchestra import __version__
 from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import global_help
-from orchestra.cli.config import resolve_settings
-from orchestra.cli.flags import FILENAME, GLOBAL_FLAGS, parse, split_verb
-from orchestra.cli.ignored_input import refuse_ignored_input
+from orchestra.cli.flags import GLOBAL_FLAGS, parse, split_verb
 from orchestra.cli.invocation import (
     FAILED,
     INTERRUPTED,
@@ -24,9 +22,9 @@ from orchestra.cli.invocation import (
     PIPE_CLOSED,
     TERMINATED,
     Invocation,
+    parse_invocation,
     report_error,
 )
-from orchestra.cli.session import Session
 from orchestra.cli.standard_output import write_text
 from orchestra.cli.table import GROUPS, VERBS, find_command
 
@@ -203,43 +201,12 @@ def parse_command_line(
             return OK
         command, rest = find_command(arguments)
         name = command.name
-        parsed = parse((*command.flags, *GLOBAL_FLAGS), rest)
-        # Only in verbs such as `exec` are the arguments after `--` a program to run in a container.
-        if not command.takes_command:
-            parsed.arguments += parsed.trailing_arguments or []
-            parsed.trailing_arguments = None
-        options = parsed.options
-        # A command that only groups subcommands (its `commands`) has nothing to run.
-        is_runnable = command.run is not None or command.run_standalone is not None
-        if options.help or not is_runnable:
-            write_text(out or sys.stdout, command.help())
-            return OK
-        refuse_ignored_input(command, parsed)
-        if command.run is not None:
-            _configure_logging(options.v)
-        context = "" if command.names_fleet else options.context
-        settings = resolve_settings(server=options.server, namespace=options.namespace, context=context)
-        session = Session(parsed, settings, verb=name.split()[0], out=out, err=err)
-        has_paths = command.takes_files or not parsed.given_flags.isdisjoint(("filename", "kustomize"))
-        # An argument with a dot may be a file that lacks its -f.
-        if FILENAME in command.flags and (has_paths or any("." in word for word in parsed.arguments[:1])):
-            from orchestra.cli.resources.sources import gather_sources
-
-            gather_sources(session, takes_files=command.takes_files)
-        return Invocation(command, session, verbose=bool(options.v), errors=errors)
+        return parse_invocation(command, rest, out=out, err=err)
     except BrokenPipeError:
         raise
     except Exception as error:  # noqa: BLE001 - the last place to turn a bug into an error message
         verbose = any(word == "--v" or word.startswith(("--v=", "-v")) for word in arguments)
         return report_error(error, name, errors, verbose)
-
-
-def _configure_logging(verbosity: int) -> None:
-    if verbosity > 1:
-        from orchestra.base.log import configure
-
-        # -v=2 shows info messages (verbosity 1 of `configure`), and -v=3 also debug messages (2).
-        configure(verbosity - 1)
 
 
 def _help(verb: str, rest: list[str]) -> str:

@@ -180,6 +180,20 @@ def _extended_verb(verb: str) -> Sequence[Command]:
             from orchestra.cli.verbs import completion
 
             return completion.commands(VERBS, find_command)
+        case "fleet":
+            from orchestra.cli.table_fleet import fleet_command
+
+            return (fleet_command(),)
+        case "install" | "uninstall":
+            from orchestra.cli.table_fleet import fleet_features
+            from orchestra.cli.verbs import install
+
+            return install.commands(fleet_features)
+        case "service":
+            from orchestra.cli.table_fleet import routing_limitations
+            from orchestra.cli.verbs import service
+
+            return (service.command(routing_limitations),)
     return ()
 
 
@@ -230,12 +244,8 @@ def _core_verb(verb: str) -> Sequence[Command]:
             from orchestra.cli.verbs.explain import COMMANDS
         case "exposure":
             from orchestra.cli.verbs.exposure import COMMANDS
-        case "fleet":
-            from orchestra.cli.verbs.fleet import COMMANDS
         case "get":
             from orchestra.cli.verbs.get import COMMANDS
-        case "install" | "uninstall":
-            from orchestra.cli.verbs.install import COMMANDS
         case "label" | "annotate":
             from orchestra.cli.verbs.label import COMMANDS
         case "member":
@@ -250,8 +260,6 @@ def _core_verb(verb: str) -> Sequence[Command]:
             from orchestra.cli.verbs.run import COMMANDS
         case "scale":
             from orchestra.cli.verbs.scale import COMMANDS
-        case "service":
-            from orchestra.cli.verbs.service import COMMANDS
         case "set":
             from orchestra.cli.verbs.set import COMMANDS
         case "taint":

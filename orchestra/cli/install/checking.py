@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import signal
+from collections.abc import Callable
 from pathlib import Path
 
 from orchestra.cli.session import Session
@@ -13,7 +14,7 @@ from orchestra.hosts.services.flag_file import parse_entries
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, SERVICE_ENVIRONMENT, ServiceLayout
 
 
-def check_agent(session: Session, layout: ServiceLayout) -> int:
+def check_agent(session: Session, layout: ServiceLayout, routing_limitations: Callable[[], list[str]]) -> int:
     """Prints the node's limitations, and returns the exit code. Raises: OrchestraError, OSError."""
     options = session.options
     flags = {name: value for _, name, value in parse_entries(layout.config.read_bytes())}
@@ -26,7 +27,7 @@ def check_agent(session: Session, layout: ServiceLayout) -> int:
         signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
     local_master = str(flags.get("local-master") or "")
     agent = AgentFlags(data_dir, manifest_dir, local_master, ignores_images=flags.get("images") == "ignore")
-    report = asyncio.run(check_node(agent, options.timeout, int(options.keep_image)))
+    report = asyncio.run(check_node(agent, routing_limitations, options.timeout, int(options.keep_image)))
     if options.json:
         session.print_line(json.dumps(report._asdict()))
     elif report.limitations:

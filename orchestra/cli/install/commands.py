@@ -27,6 +27,7 @@ from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import build_of
+from orchestra.hosts.fleet.features import FleetFeatures
 from orchestra.hosts.fleet.kept.store import read_remains
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.plans import LOCAL_MASTER, MANAGED_FLAGS, is_older
@@ -106,7 +107,7 @@ async def _offer_fix(session: Session, progress: FleetProgress, finding: Finding
     return await ask(session, progress, f"{problem[:1].upper()}{problem[1:]}\nFix this now?", default=True)
 
 
-async def install(session: Session) -> int:
+async def install(features: FleetFeatures, session: Session) -> int:
     """Makes this machine a cluster, joins it to one, or repairs it. Returns the exit code."""
     request = _request(session)
     _check_invocation(session, "install")
@@ -121,6 +122,7 @@ async def install(session: Session) -> int:
             fleet,
             bundles,
             RollingChanges(fleet, session.options.settle),
+            features,
             ask_to_fix=partial(_offer_fix, session, progress) if is_terminal(descriptor=0) else None,
             fix_flag="--yes",
         )
@@ -195,7 +197,7 @@ def release_advice(installed: str, running: str) -> str:
     )
 
 
-async def uninstall(session: Session) -> int:
+async def uninstall(features: FleetFeatures, session: Session) -> int:
     """Removes Orchestra from this machine. Returns the exit code."""
     _check_invocation(session, "uninstall")
     options = session.options
@@ -212,7 +214,7 @@ async def uninstall(session: Session) -> int:
             await _remove_leftovers(session, progress, machine)
             return 0
         await repair_release(BundleBuilder(say=fleet.print_line), machine, may_downgrade=True)
-        departure = await plan_departure(fleet.cluster, machine, force=options.force)
+        departure = await plan_departure(fleet, features, force=options.force)
         volumes = "are deleted too" if options.delete_data else "are kept"
         consequence = f"{departure.consequence}\nIts persistent volumes {volumes}."
         master_dir = machine.installed.settings.get(MASTER, {}).get("data-dir", DATA_DIRS[MASTER])
@@ -225,7 +227,7 @@ async def uninstall(session: Session) -> int:
         if departure.leaves_other_masters:
             await leave_other_masters(fleet.cluster, machine, force=options.force)
         elif MASTER in machine.installed.roles and not options.delete_data:
-            remains = await read_remains(fleet.cluster, fleet.print_line)
+            remains = await read_remains(fleet.cluster, features.data_owner, fleet.print_line)
         folder = Path(str(machine.installed.settings.get(AGENT, {}).get("data-dir", DATA_DIRS[AGENT])))
         await removal.uninstall(machine, delete_data=options.delete_data, remains=remains)
     session.print_line("\nOrchestra is removed from this machine.")

@@ -5,15 +5,14 @@ user's computer under that context's name. Later subcommands use the hosts of th
 one that `--context` names.
 """
 
+from collections.abc import Sequence
+from functools import partial
+
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.verbs import fleet_commands, fleet_run
-from orchestra.features.backups.commands.backup_flags import (
-    CHOICE_FLAGS,
-    MISSING_IMAGES_FLAG,
-    PASSWORD_FLAG,
-    S3_FLAGS,
-)
+from orchestra.cli.verbs.fleet_commands import OpenBackup
+from orchestra.hosts.fleet.features import FleetFeatures
 
 _COMMON_FLAGS = (
     Flag(
@@ -47,8 +46,12 @@ _LAUNCH_FLAGS = (
     Flag("release", f"The release to install on new hosts: {_RELEASE_SOURCE_HELP}"),
 )
 
-COMMANDS = (
-    Command(
+
+def command(
+    features: FleetFeatures, restore_flags: Sequence[Flag] = (), open_backup: OpenBackup | None = None
+) -> Command:
+    """`open_backup` prepares the restore that the `restore_flags` of `fleet up` ask for."""
+    return Command(
         "fleet",
         "Launch a cluster on machines over SSH, and upgrade, extend or remove it.",
         "SUBCOMMAND [options]",
@@ -71,20 +74,10 @@ COMMANDS = (
                         "no host has it, the default is 3, or 1 if fewer than three hosts have no role).",
                         type="int",
                     ),
-                    Flag(
-                        "restore", "Restore this backup, with its images and volumes: FILE, FOLDER or s3://."
-                    ),
-                    Flag(
-                        "key-file",
-                        "The keys that decrypt the backup's Secrets (default: the backup's path + .keys).",
-                    ),
-                    PASSWORD_FLAG,
-                    *CHOICE_FLAGS,
-                    MISSING_IMAGES_FLAG,
-                    *S3_FLAGS,
+                    *restore_flags,
                 ),
                 "orchestra fleet up -f fleet.yaml --dry-run",
-                fleet_commands.up,
+                partial(fleet_commands.up, features, open_backup),
                 names_fleet=True,
             ),
             Command(
@@ -93,7 +86,7 @@ COMMANDS = (
                 "[options]",
                 _COMMON_FLAGS,
                 "orchestra fleet status",
-                fleet_commands.status,
+                partial(fleet_commands.status, features),
                 names_fleet=True,
             ),
             Command(
@@ -110,7 +103,7 @@ COMMANDS = (
                     Flag("drain", "Drain each host first. Otherwise its pods keep running.", type="bool"),
                 ),
                 "orchestra fleet upgrade --drain",
-                fleet_commands.upgrade,
+                partial(fleet_commands.upgrade, features),
                 names_fleet=True,
             ),
             Command(
@@ -122,7 +115,7 @@ COMMANDS = (
                     Flag("roles", "Their roles: agent (the default), master, or master,agent.", type="list"),
                 ),
                 "orchestra fleet add pi@pi4",
-                fleet_commands.add,
+                partial(fleet_commands.add, features),
                 names_fleet=True,
             ),
             Command(
@@ -140,7 +133,7 @@ COMMANDS = (
                     ),
                 ),
                 "orchestra fleet remove pi4",
-                fleet_commands.remove,
+                partial(fleet_commands.remove, features),
                 names_fleet=True,
             ),
             Command(
@@ -168,7 +161,7 @@ COMMANDS = (
                     ),
                 ),
                 "orchestra fleet reset",
-                fleet_commands.reset,
+                partial(fleet_commands.reset, features),
                 names_fleet=True,
             ),
             Command(
@@ -183,5 +176,4 @@ COMMANDS = (
                 names_fleet=True,
             ),
         ),
-    ),
-)
+    )

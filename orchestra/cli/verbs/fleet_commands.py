@@ -5,7 +5,8 @@ other hosts. It reports the failed hosts at its end.
 """
 
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -17,25 +18,22 @@ from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries, renew
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.fleet_setup import (
-    backup_to_restore,
     connect_to_fleet,
     load_existing_fleet,
     load_fleet,
 )
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import credentials_of_context
-from orchestra.features.backups.hosts.fleet import ensure_restic
-from orchestra.features.ingress.hosts.fleet import ensure_haproxy
-from orchestra.features.mesh.hosts.status import path_problems, read_status
-from orchestra.features.mesh.hosts.wireguard import ensure_wireguard
 from orchestra.hosts.fleet import firewalls, removal, too_old
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import build_of
 from orchestra.hosts.fleet.cluster_client import UnlistedMachine
+from orchestra.hosts.fleet.features import FleetFeatures, Restore
 from orchestra.hosts.fleet.kept.store import read_remains
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import ListedMaster, is_older, target_and_port
+from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_upgrade
 from orchestra.hosts.fleet.saved import SavedFleet
@@ -45,6 +43,9 @@ from orchestra.objects.pods.readiness import is_ready
 
 if TYPE_CHECKING:
     from orchestra.pb import core
+
+# Yields the verified backup that the flags name, or None.
+OpenBackup = Callable[[Session, SavedFleet], AbstractAsyncContextManager[Restore | None]]
 
 
 def _check_no_host_failed(
@@ -56,12 +57,13 @@ def _check_no_host_failed(
     return 0
 
 
-async def up(session: Session) -> int:
+async def up(features: FleetFeatures, open_backup: OpenBackup | None, session: Session) -> int:
     """Launches a fleet, or brings it in line with its inventory."""
-    return await _launch(session, load_fleet(session, session.arguments), session.options.masters)
+    saved = load_fleet(session, session.arguments)
+    return await _launch(features, session, saved, session.options.masters, open_backup)
 
 
-async def add(session: Session) -> int:
+async def add(features: FleetFeatures, session: Session) -> int:
     """Installs Orchestra on more hosts, and joins them to the cluster."""
     roles = session.options.roles
     if not set(roles) <= set(ROLES):
@@ -71,10 +73,18 @@ async def add(session: Session) -> int:
         raise UsageError(
             "name the new hosts of a fleet that `orchestra fleet up` has launched from this computer"
         )
-    return await _launch(session, saved, masters=0, are_added=True)
+    return await _launch(features, session, saved, masters=0, are_added=True)
 
 
-async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_added: bool = False) -> int:
+async def _launch(
+    features: FleetFeatures,
+    session: Session,
+    saved: SavedFleet,
+    masters: int,
+    open_backup: OpenBackup | None = None,
+    *,
+    are_added: bool = False,
+) -> int:
     """Runs `fleet up`, or with `are_added` `fleet add`.
 
     `masters` is the wanted number of masters. With 0, the masters are the hosts that have that role. If none
@@ -84,7 +94,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
     # A new fleet must not overwrite a context of the same name for another cluster.
     saved.check_context_is_free()
     async with (
-        backup_to_restore(session, saved) as restore,
+        open_backup(session, saved) if open_backup else nullcontext() as restore,
         connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
         # A saved host may now have another address, and must keep its saved settings.
@@ -94,6 +104,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
             fleet,
             bundles,
             RollingChanges(fleet, options.settle),
+            features,
             restore,
             wants_mirrors=options.mirrored or (restore is not None and restore.has_mirrored_volumes),
             is_dry_run=options.dry_run,
@@ -171,7 +182,7 @@ async def _inspect_hosts(fleet: FleetOperation) -> None:
             )
 
 
-async def status(session: Session) -> int:
+async def status(features: FleetFeatures, session: Session) -> int:
     """Prints a row for each host and each other machine of the cluster. Returns 1 unless all are healthy."""
     session.reject_arguments()
     saved = load_existing_fleet(session, only_reads=True)
@@ -184,13 +195,9 @@ async def status(session: Session) -> int:
         try:
             members = await fleet.cluster.get_members()
             nodes = await fleet.cluster.get_nodes()
-            if any(each.facts.is_in_mesh for each in fleet.remotes):
-                ready = [
-                    each.name
-                    for each in fleet.working
-                    if each.is_member and each.name in nodes and is_ready(nodes[each.name])
-                ]
-                problems = path_problems(await read_status(fleet.cluster), ready)
+            if features.mesh and any(each.facts.is_in_mesh for each in fleet.remotes):
+                ready = [each for each in fleet.working if each.name in nodes and is_ready(nodes[each.name])]
+                problems = await features.mesh(fleet).problems_of_ready_nodes(ready)
         except OrchestraError as error:
             session.warn(f"error: {error}")
     for name, problem in problems.items():
@@ -246,7 +253,7 @@ def _status_row(
     return [remote.display_name, remote.name, remote.installed.release or "<none>", master, agent, state]
 
 
-async def upgrade(session: Session) -> int:
+async def upgrade(features: FleetFeatures, session: Session) -> int:
     """Upgrades hosts to another release: copies it to all of them, and then restarts one at a time."""
     options = session.options
     release_by_host = dict[RemoteHost, str]()
@@ -259,11 +266,11 @@ async def upgrade(session: Session) -> int:
                 f"it runs {remote.installed.release}, and this computer the older {release}: upgrade this "
                 "computer, or name the older release with --to"
             )
-        # A node needs HAProxy to serve Ingresses and Gateways.
-        await ensure_haproxy(bundles, remote, dry_run=options.dry_run)
-        await ensure_restic(bundles, remote, fleet, dry_run=options.dry_run)
-        if remote.facts.is_in_mesh:
-            await ensure_wireguard(bundles, remote, dry_run=options.dry_run)
+        supply = ProgramSupply(fleet, bundles, remote, options.dry_run)
+        for ensure_program in features.programs:
+            await ensure_program(supply)
+        if features.mesh and remote.facts.is_in_mesh:
+            await features.mesh(fleet).ensure_wireguard(supply)
         is_current = build_of(remote.installed.release) == release and not remote.installed.fallback
         copied = "" if options.dry_run else await copy_upgrade(bundles, remote)
         if options.dry_run and not is_current:
@@ -311,7 +318,7 @@ async def reboot(session: Session) -> int:
     return _check_no_host_failed(remotes)
 
 
-async def remove(session: Session) -> int:
+async def remove(features: FleetFeatures, session: Session) -> int:
     """Removes hosts from the cluster one by one, and stops at the first failure."""
     if not session.arguments:
         raise UsageError("name the hosts to remove")
@@ -329,7 +336,7 @@ async def remove(session: Session) -> int:
         if not options.force:
             _check_no_host_failed(remotes, "if a host is gone permanently, add --force")
         for name in sorted(unlisted.keys() & names):
-            await removal.remove_unlisted(fleet, name, unlisted[name], force=options.force)
+            await removal.remove_unlisted(fleet, features, name, unlisted[name], force=options.force)
             if saved.known:
                 await saved.write_context(fleet, use=False)
         # Unreachable hosts come first.
@@ -339,7 +346,8 @@ async def remove(session: Session) -> int:
             remote.failure = ""
             work = partial(
                 removal.remove,
-                fleet.cluster,
+                fleet,
+                features,
                 is_away=is_unreachable,
                 force=options.force,
                 delete_data=options.delete_data,
@@ -356,7 +364,7 @@ async def remove(session: Session) -> int:
     return _check_no_host_failed(remotes)
 
 
-async def reset(session: Session) -> int:
+async def reset(features: FleetFeatures, session: Session) -> int:
     """Uninstalls Orchestra on all hosts, after the user has confirmed it."""
     session.reject_arguments()
     options = session.options
@@ -373,7 +381,11 @@ async def reset(session: Session) -> int:
     async with connect_to_fleet(session, saved) as fleet:
         await _inspect_hosts(fleet)
         await _check_fleet_covers_cluster(fleet, force=options.force)
-        remains = None if options.delete_data else await read_remains(fleet.cluster, fleet.print_line)
+        remains = (
+            None
+            if options.delete_data
+            else await read_remains(fleet.cluster, features.data_owner, fleet.print_line)
+        )
         uninstall = partial(removal.uninstall, delete_data=options.delete_data, remains=remains)
         await fleet.run_on_each(fleet.remotes, removal.stop_agent_and_pods)
         await fleet.run_on_each(fleet.remotes, uninstall)

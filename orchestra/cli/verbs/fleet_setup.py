@@ -1,22 +1,18 @@
-"""Prepares an `orchestra fleet` command from its flags: the hosts, their SSH connections, and any backup."""
+"""Prepares an `orchestra fleet` command from its flags: the hosts and their SSH connections."""
 
 import getpass
-import io
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
-from orchestra.aio.waiting import in_daemon_thread
-from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.errors import UsageError
 from orchestra.base.system.portability import is_terminal
 from orchestra.cli.daemons import master_flags
 from orchestra.cli.daemons.agent_flags import FLAGS as AGENT_FLAGS
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.session import Session
-from orchestra.features.backups.hosts.restoring import FleetRestore, Upload
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.inventory.files import load_inventory, parse_hosts
 from orchestra.hosts.fleet.inventory.hosts import Inventory, InventoryHost
@@ -116,86 +112,6 @@ async def connect_to_fleet(
             finally:
                 for remote in remotes:
                     await removal.finish(remote)
-
-
-@asynccontextmanager
-async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterator[FleetRestore | None]:
-    """Fetches and verifies the backup of --restore and its key file, before any host is changed.
-
-    It yields the object that restores the backup onto the hosts, or None without --restore. The key file has
-    the cluster's secret keys, and is either kept apart from the backup, or opened by --password-file.
-    """
-    options = session.options
-    # `fleet add` also calls this function, but has no flag --restore.
-    if not (location := getattr(options, "restore", "")):
-        yield None
-        return
-    from orchestra.features.backups.commands.contents import (
-        accept_lost_images,
-        print_contents,
-        warn_about_sites,
-    )
-    from orchestra.features.backups.commands.stored_backups import local_backup
-    from orchestra.features.backups.control.contents import contents_of
-    from orchestra.features.backups.control.destinations import open_destination
-    from orchestra.features.backups.control.outline import StoredContent
-    from orchestra.features.backups.control.restoring.files import check_restic, key_file_of
-    from orchestra.features.backups.control.restoring.images import BackupImages
-    from orchestra.security.access.backup_keys import restored_keys
-    from orchestra.store.replication.backups.backup import check_store, store_in_backup
-
-    async with (
-        local_backup(session, text=location) as backup,
-        open_destination(backup.location) as destination,
-    ):
-        file = backup.file
-        info = await in_daemon_thread(partial(check_store, file))
-        images = BackupImages(backup)
-        image_files, lost = await images.survey()
-        accept_lost_images(session, images, lost)
-        content = backup.content
-        name = f"backup-{info.hash}-{info.index}-{info.bytes}"
-        sources = {name: content} | {path: StoredContent(path, size) for path, size in image_files.items()}
-        files = {
-            path: Upload(source.size, partial(source.chunks, destination, stop=source.size))
-            for path, source in sources.items()
-        }
-        async with key_file_of(backup) as key_file:
-            # None means an open cluster: one without TLS, authentication and keys.
-            if restored_keys(store_in_backup(file), key_file) is None:
-                raise OrchestraError(
-                    f"{location}: is of an open cluster, and a fleet is secure: restore it by hand"
-                )
-            assert key_file is not None
-            contents = print_contents(session, contents_of(file))
-            warn_about_sites(session, contents)
-            restore_from_here = None
-            if contents.has_restic_volumes:
-                check_restic(backup)
-                restore_from_here = partial(_restore_volumes_from_here, session, saved, backup.address)
-            yield FleetRestore(
-                name,
-                files,
-                key_file,
-                contents.volumes.held > 0,
-                restore_from_here,
-                contents.has_mirrored_volumes,
-                options.allow_missing_images,
-            )
-
-
-async def _restore_volumes_from_here(
-    session: Session, saved: SavedFleet, backup_address: str, fleet: FleetOperation
-) -> tuple[int, str]:
-    """Runs `snapshot restore-volumes` on this computer, and returns its exit code and its output."""
-    from orchestra.cli.main import run
-    from orchestra.features.backups.commands.stored_backups import access_flags
-
-    await saved.write_context(fleet, use=True)
-    words = ["snapshot", "restore-volumes", f"--context={saved.name}", "--force", *access_flags(session)]
-    output = io.StringIO()
-    code = await run([*words, "--", backup_address], out=output, err=output)
-    return code, output.getvalue()
 
 
 def _check_settings(host: InventoryHost) -> None:

@@ -146,13 +146,13 @@ def _supervise(session: Session) -> int:
     os.execv(command[0], command)
 
 
-def _check(session: Session) -> int:
+def _check(routing_limitations: Callable[[], list[str]], session: Session) -> int:
     from orchestra.cli.install.checking import check_agent
 
     service = _installed_service(session)
     if service.layout.role != AGENT:
         raise UsageError("only an agent runs pods: for the masters, run `orchestra doctor`")
-    return check_agent(session, service.layout)
+    return check_agent(session, service.layout, routing_limitations)
 
 
 def _guard(session: Session) -> int:
@@ -174,8 +174,10 @@ def _subcommand(name: str, summary: str, handler: Callable[[Session], int], *fla
 
 _TIMEOUT = Flag("timeout", "How long to wait until the service is ready.", type="duration", default=120.0)
 
-COMMANDS = (
-    Command(
+
+def command(routing_limitations: Callable[[], list[str]] = list) -> Command:
+    """`routing_limitations` returns why this node cannot serve routes. It may block."""
+    return Command(
         name="service",
         summary="Run this machine's master or agent as a system service, which starts at each boot.\n"
         "For the cluster's Services, see `orchestra get services`.",
@@ -209,7 +211,7 @@ COMMANDS = (
                 "check",
                 "Run a test pod on this node, with an image that is made on the spot, a volume, DNS and a "
                 "Service. Print what the node cannot do. The exit code is 1 if it runs no pod at all.",
-                _check,
+                partial(_check, routing_limitations),
                 Flag("timeout", "How long to wait for the pod.", type="duration", default=90.0),
                 Flag("keep-image", "How long the node keeps the test image.", type="duration", default=0.0),
                 Flag("json", "Print the result as JSON.", type="bool"),
@@ -241,5 +243,4 @@ COMMANDS = (
                 _supervise,
             ),
         ),
-    ),
-)
+    )

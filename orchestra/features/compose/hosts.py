@@ -5,19 +5,17 @@ which volume of the Compose file each one holds, and the ConfigMap that says whe
 Compose file alone does not determine them. So before a cluster is deleted, `read_data_objects` fetches them.
 They are saved with each host's volumes, and created in the next cluster.
 
-The package `orchestra.features.compose` is imported lazily, because most commands of `orchestra fleet` do not
-need it.
+The conversion is imported lazily, because most commands of `orchestra fleet` do not need it.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
+from orchestra.hosts.fleet.kept.data_objects import DataObject, DataOwner
 from orchestra.objects import volumes
 from orchestra.objects.kinds import CONFIG_MAP, PERSISTENT_VOLUME_CLAIM
-from orchestra.pb import core, meta, storage
-
-DataObject = storage.PersistentVolumeClaim | core.ConfigMap
+from orchestra.pb import core, storage
 
 
 async def read_data_objects(cluster: SshClusterClient, warn: Callable[[str], None]) -> list[DataObject]:
@@ -37,45 +35,6 @@ async def read_data_objects(cluster: SshClusterClient, warn: Callable[[str], Non
         return []
 
 
-def data_objects_for(
-    kept: Sequence[storage.PersistentVolume], candidates: Iterable[DataObject]
-) -> list[DataObject]:
-    """Returns the claims that are bound to these volumes and the ConfigMaps beside them, fit for creation.
-
-    Of two candidates with the same kind, namespace and name, the later one takes precedence.
-    """
-    latest = {(type(each), each.metadata.namespace, each.metadata.name): each for each in candidates}.values()
-    volume_names = {each.metadata.name for each in kept}
-    claims = [
-        each
-        for each in latest
-        if isinstance(each, storage.PersistentVolumeClaim)
-        and each.spec.volumeName in volume_names
-        and not each.metadata.HasField("deletionTimestamp")
-    ]
-    namespaces = {each.metadata.namespace for each in claims}
-    config_maps = [
-        core.ConfigMap(metadata=_reusable_metadata(each.metadata), data=each.data)
-        for each in latest
-        if isinstance(each, core.ConfigMap) and each.metadata.namespace in namespaces
-    ]
-    return [
-        *config_maps,
-        *(
-            storage.PersistentVolumeClaim(metadata=_reusable_metadata(each.metadata), spec=each.spec)
-            for each in claims
-        ),
-    ]
-
-
-def _reusable_metadata(stored: meta.ObjectMeta) -> meta.ObjectMeta:
-    # Kubernetes' own annotations describe how the former cluster has bound a claim.
-    annotations = {key: value for key, value in stored.annotations.items() if "kubernetes.io/" not in key}
-    return meta.ObjectMeta(
-        name=stored.name, namespace=stored.namespace, labels=stored.labels, annotations=annotations
-    )
-
-
 def follow_renamed_node(objects: Iterable[DataObject], volume: storage.PersistentVolume, node: str) -> None:
     """Makes the ConfigMaps name `node` in place of the node on which `volume` was kept."""
     former = volumes.node_of(volume)
@@ -84,3 +43,6 @@ def follow_renamed_node(objects: Iterable[DataObject], volume: storage.Persisten
             from orchestra.features.compose.conversion.locations import rename_node
 
             rename_node(each, former, node)
+
+
+DATA_OWNER = DataOwner(read_data_objects, follow_renamed_node)

@@ -3,25 +3,21 @@
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.hosts.fleet import ensure_restic
-from orchestra.features.backups.hosts.restoring import FleetRestore
-from orchestra.features.ingress.hosts.fleet import ensure_haproxy
-from orchestra.features.mesh.hosts.joining import MeshJoin
-from orchestra.features.mesh.hosts.survey import Survey, survey_hosts
-from orchestra.features.mesh.hosts.wireguard import ensure_wireguard
 from orchestra.hosts.fleet import firewalls, plans, preflight, too_old
 from orchestra.hosts.fleet.address_changes import readdress_masters, redirect_agents
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
+from orchestra.hosts.fleet.features import FleetFeatures, Mesh, Restore, Survey
 from orchestra.hosts.fleet.final_check import check_host
 from orchestra.hosts.fleet.kept.volumes import adopt_kept_volumes
 from orchestra.hosts.fleet.labels import label_patch, restricted_labels
 from orchestra.hosts.fleet.master_files import ensure_master_files
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import PUBLIC_ADDRESS, Settings
+from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.remote import RemoteHost, settings_path
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.service_environment import keep_environment
@@ -42,8 +38,9 @@ class Launch:
     fleet: FleetOperation
     bundles: BundleBuilder
     changes: RollingChanges
+    features: FleetFeatures
     # The backup from which a new cluster is restored, if there is one.
-    restore: FleetRestore | None = None
+    restore: Restore | None = None
     # Asks the user whether to run a finding's automatic fix. None means that nobody can be asked.
     ask_to_fix: Callable[[Finding], Awaitable[bool]] | None = None
     # The flag that makes the command run all fixes, for messages.
@@ -120,13 +117,18 @@ class Launch:
         """After `check`, the names of the hosts that would become masters at another site."""
         return self._survey.remote_masters
 
+    @cached_property
+    def _mesh(self) -> Mesh | None:
+        return self.features.mesh(self.fleet) if self.features.mesh else None
+
     async def _user_agrees(self, finding: Finding) -> bool:
         return self.ask_to_fix is not None and await self.ask_to_fix(finding)
 
     async def _examine(self) -> dict[RemoteHost, list[Finding]]:
         """Updates the firewalls that the fleet manages, and returns the problems of each working host."""
         remotes = self.fleet.working
-        self._survey = await survey_hosts(self.fleet)
+        if self._mesh:
+            self._survey = await self._mesh.survey()
         candidates = [
             preflight.CandidateHost(
                 shell=each.shell,
@@ -145,10 +147,13 @@ class Launch:
         if not self.is_dry_run:
             examined = (each.examined for each in candidates)
             await firewalls.admit_hosts(self.fleet, dict(zip(remotes, examined, strict=True)))
-        found = zip(
-            remotes, await preflight.examine_hosts(candidates, wants_mirrors=self.wants_mirrors), strict=True
+        found = await preflight.examine_hosts(
+            candidates, self.features.mirror_findings, wants_mirrors=self.wants_mirrors
         )
-        return {remote: [*self._survey.findings[remote], *findings] for remote, findings in found}
+        return {
+            remote: [*self._survey.findings.get(remote, ()), *findings]
+            for remote, findings in zip(remotes, found, strict=True)
+        }
 
     async def _apply_fixes(self, findings_by_host: dict[RemoteHost, list[Finding]]) -> None:
         """Runs the automatic fixes of the findings, and reboots the hosts on which a fix needs that."""
@@ -188,10 +193,9 @@ class Launch:
             steps += [f"start its {role}" for role in await _stopped_roles(remote)]
             if self._label_patch(remote, nodes.get(remote.name, core.Node())):
                 steps.append("label its node")
-            await ensure_haproxy(self.bundles, remote, dry_run=True)
-            await self._ensure_restic(remote, dry_run=True)
-            if self._survey.needs_mesh:
-                await ensure_wireguard(self.bundles, remote, dry_run=True)
+            supply = await self._ensure_programs(remote, is_dry_run=True)
+            if self._mesh and self._survey.needs_mesh:
+                await self._mesh.ensure_wireguard(supply)
             remote.show_step(f"would {', '.join(steps)}" if steps else "unchanged")
 
         await self.fleet.run_on_each(self.fleet.remotes, describe_host)
@@ -209,22 +213,24 @@ class Launch:
         fleet = self.fleet
         is_new = not fleet.cluster.master_hosts()
         await fleet.run_on_each(fleet.remotes, self.prepare)
-        mesh = MeshJoin(fleet, self.bundles, partial(self._join, AGENT))
+        mesh = self._mesh
         # If DHCP has given masters new addresses, repair that first: all later steps need a Raft quorum.
         have_moved = await readdress_masters(fleet)
-        await mesh.readmit_agents()
+        if mesh:
+            await mesh.readmit_agents()
         # Restart agents with the masters' current addresses. If no master has just moved, this restarts only
         # the agents that are stopped or not Ready, since they may have been offline during an earlier move.
         members = [each for each in fleet.working if each.facts.is_in_mesh]
         await redirect_agents(fleet, all_agents=have_moved)
-        await mesh.explain_failures(members)
+        if mesh:
+            await mesh.explain_failures(members)
         masters = [each for each in fleet.remotes if MASTER in _missing_roles(each)]
         if is_new:
             # The first master should be one that the other sites reach without the mesh.
             masters.sort(key=lambda each: (not each.place.master_address, not each.place.is_hub))
         if is_new and not await fleet.run_on(masters.pop(0), self._bootstrap):
             raise OrchestraError("no master runs: fix the errors above, and run this again")
-        if self._survey.may_need_mesh and not await self._connect_sites(mesh) and masters:
+        if mesh and self._survey.may_need_mesh and not await self._connect_sites(mesh) and masters:
             raise OrchestraError(
                 "no master is added until the sites are connected: fix the errors above, and run this again"
             )
@@ -246,7 +252,7 @@ class Launch:
         await fleet.run_on_each(fleet.remotes, self._finish)
         return True
 
-    async def _connect_sites(self, mesh: MeshJoin) -> bool:
+    async def _connect_sites(self, mesh: Mesh) -> bool:
         """Joins the agents, which run the mesh between the sites. Returns whether all its paths work."""
         fleet = self.fleet
         # An invitation has to list the public addresses of the running nodes.
@@ -256,8 +262,8 @@ class Launch:
                 PUBLIC_ADDRESS
             ):
                 await fleet.run_on(remote, partial(self.changes.apply, settings={AGENT: settings}))
-        await mesh.join_agents([each for each in fleet.working if AGENT in _missing_roles(each)])
-        return await mesh.check_paths()
+        new_agents = [each for each in fleet.working if AGENT in _missing_roles(each)]
+        return await mesh.connect(new_agents, partial(self._join, AGENT), self.bundles)
 
     def _label_patch(self, remote: RemoteHost, node: core.Node) -> dict[str, object] | None:
         """Returns the merge patch for a node's restricted labels, or None if they need no change.
@@ -293,14 +299,17 @@ class Launch:
             patch = json.dumps({"metadata": metadata})
             await self.fleet.cluster.run("patch", "node", remote.name, "--type=merge", f"--patch={patch}")
 
-    async def _ensure_restic(self, remote: RemoteHost, *, dry_run: bool = False) -> None:
+    async def _ensure_programs(self, remote: RemoteHost, *, is_dry_run: bool = False) -> ProgramSupply:
         restores = self.restore is not None and self.restore.needs_restic
-        await ensure_restic(self.bundles, remote, self.fleet, restores_volumes=restores, dry_run=dry_run)
+        supply = ProgramSupply(self.fleet, self.bundles, remote, is_dry_run, restores)
+        for ensure_program in self.features.programs:
+            await ensure_program(supply)
+        return supply
 
     async def prepare(self, remote: RemoteHost) -> None:
         """Installs a release on a new host, and starts a stopped master.
 
-        It also installs HAProxy, restic and, if needed, wireguard-go and the master's files.
+        It also installs the features' programs and, if needed, wireguard-go and the master's files.
         """
         if not remote.installed.release or not any(map(remote.installed.has_joined, ROLES)):
             release = await copy_release(self.bundles, remote)
@@ -313,11 +322,10 @@ class Launch:
         # Services that have yet to be set up will start with the new variables.
         if await keep_environment(remote, master_flags) and remote.installed.roles:
             remote.has_new_variables = True
-        await ensure_haproxy(self.bundles, remote)
-        await self._ensure_restic(remote)
+        supply = await self._ensure_programs(remote)
         await ensure_master_files(remote, self.fleet.working)
-        if self._survey.needs_mesh or remote.facts.is_in_mesh:
-            await ensure_wireguard(self.bundles, remote)
+        if self._mesh and (self._survey.needs_mesh or remote.facts.is_in_mesh):
+            await self._mesh.ensure_wireguard(supply)
         for role, settings in remote.installed.settings.items():
             await remote.record_settings(role, settings)
         await remote.record_addresses()
@@ -386,7 +394,7 @@ class Launch:
             await self._label_node(remote)
             if self._survey.may_need_mesh and MASTER in remote.installed.roles:
                 await self._label_as_master(remote)
-            await adopt_kept_volumes(self.fleet.cluster, remote)
+            await adopt_kept_volumes(self.fleet.cluster, remote, self.features.data_owner)
 
     async def check_hosts(self) -> None:
         """Runs test pods on the hosts, and says of each that it is ready, or what it cannot do."""

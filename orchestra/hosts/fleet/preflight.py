@@ -10,13 +10,12 @@ import json
 import secrets
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.namespace_rules import NESTING_REMEDY
-from orchestra.features.drbd.hosts import mirror_findings
 from orchestra.hosts.doctor import probe
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
@@ -45,6 +44,8 @@ from orchestra.objects.names import dns_subdomain
 _INSTALL_BYTES: Final = 350 * MIB
 # The oldest Python that runs the program `probe.py`.
 _PROBE_PYTHON_MIN: Final = (3, 6)
+
+MachineCheck = Callable[[MachineFacts, MachinePurpose], Iterable[Finding]]
 
 
 @dataclass(frozen=True)
@@ -99,7 +100,7 @@ async def gather_facts(shell: RemoteShell, entry: InventoryHost) -> MachineFacts
 
 
 async def examine_hosts(
-    candidates: Sequence[CandidateHost], *, wants_mirrors: bool = False
+    candidates: Sequence[CandidateHost], mirror_findings: MachineCheck, *, wants_mirrors: bool = False
 ) -> list[list[Finding]]:
     """Returns the findings of each candidate, the fatal ones first. It changes nothing on the hosts.
 

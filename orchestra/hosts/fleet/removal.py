@@ -7,10 +7,10 @@ from posixpath import dirname
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.mesh.hosts.status import pair_that_needs, read_status
 from orchestra.hosts.fleet import firewalls
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.cluster_client import SshClusterClient, UnlistedMachine
+from orchestra.hosts.fleet.features import FleetFeatures
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.kept.store import Remains, delete_kept_stores, keep_store
 from orchestra.hosts.fleet.kept.volumes import MANIFEST_NAME, KeptVolume, record_kept_volumes
@@ -78,23 +78,21 @@ _STOP_PODS: Final = (
 _AGENT_RUN_SECONDS: Final = 120.0
 
 
-async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, force: bool) -> None:
+async def check_removable(
+    fleet: FleetOperation, features: FleetFeatures, remote: RemoteHost, *, force: bool
+) -> None:
     """Raises OrchestraError if removing a host would break the masters' Raft quorum or lose a pod's data.
 
     It raises for the only master, for a master while another one is down, and, without `force`, for a node
     that stores a bound PersistentVolume or is the only relay between two sites.
     """
+    cluster = fleet.cluster
     masters = await cluster.get_members()
     if set(masters) == {remote.name}:
         raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
     await cluster.check_may_stop(remote.name)
-    if remote.facts.is_in_mesh and not force:
-        pair = pair_that_needs(await read_status(cluster), relay=remote.name)
-        if pair is not None:
-            raise OrchestraError(
-                f"{pair[0]} and {pair[1]} reach each other only through it: add another host with a public "
-                "address first, or add --force"
-            )
+    if features.mesh and remote.facts.is_in_mesh and not force:
+        await features.mesh(fleet).check_removable(remote)
     all_volumes = await cluster.get_objects(PERSISTENT_VOLUME)
     await _check_mirrors(cluster, remote, mirrored_volumes(all_volumes), force=force)
     for volume in all_volumes:
@@ -135,7 +133,13 @@ async def _check_mirrors(
 
 
 async def remove(
-    cluster: SshClusterClient, remote: RemoteHost, *, is_away: bool, force: bool, delete_data: bool
+    fleet: FleetOperation,
+    features: FleetFeatures,
+    remote: RemoteHost,
+    *,
+    is_away: bool,
+    force: bool,
+    delete_data: bool,
 ) -> None:
     """Drains a host, takes its master and its node out of the cluster, and uninstalls Orchestra.
 
@@ -145,7 +149,8 @@ async def remove(
 
     Raises: OrchestraError.
     """
-    await check_removable(cluster, remote, force=force)
+    cluster = fleet.cluster
+    await check_removable(fleet, features, remote, force=force)
     node = await cluster.get_node(remote.name)
     if node is not None and not is_away:
         await cluster.drain(remote, force=force)
@@ -166,7 +171,9 @@ async def remove(
     remote.show_step("removed")
 
 
-async def remove_unlisted(fleet: FleetOperation, name: str, machine: UnlistedMachine, *, force: bool) -> None:
+async def remove_unlisted(
+    fleet: FleetOperation, features: FleetFeatures, name: str, machine: UnlistedMachine, *, force: bool
+) -> None:
     """Takes a lost machine that is not among the fleet's hosts out of the cluster. Raises: OrchestraError."""
     cluster = fleet.cluster
     is_master_running = machine.member is not None and machine.member.status == "started"
@@ -178,7 +185,7 @@ async def remove_unlisted(fleet: FleetOperation, name: str, machine: UnlistedMac
         raise OrchestraError(f"{name} does not answer: if it is gone permanently, add --force")
     roles = frozenset([AGENT] if machine.member is None else [AGENT, MASTER])
     remote = fleet.remote_for(InventoryHost(name, name=name, roles=roles))
-    await remove(cluster, remote, is_away=True, force=True, delete_data=False)
+    await remove(fleet, features, remote, is_away=True, force=True, delete_data=False)
 
 
 async def uninstall(remote: RemoteHost, *, delete_data: bool, remains: Remains | None = None) -> None:

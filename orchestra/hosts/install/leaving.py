@@ -14,6 +14,8 @@ from typing import NamedTuple
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
+from orchestra.hosts.fleet.features import FleetFeatures
+from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import abbreviate_names
@@ -35,8 +37,10 @@ def admin_name(login: str, node: str) -> str:
     return f"admin-{login}@{node}"
 
 
-async def plan_departure(cluster: SshClusterClient, machine: RemoteHost, *, force: bool) -> Departure:
+async def plan_departure(fleet: FleetOperation, features: FleetFeatures, *, force: bool) -> Departure:
     """Finds out what uninstalling does to the cluster. Without `force`, it refuses to harm other machines."""
+    cluster = fleet.cluster
+    (machine,) = fleet.remotes
     name = machine.name
     forget_node = f"orchestra revoke node/{name} && orchestra delete node {name}"
     if not machine.installed.has_joined(MASTER):
@@ -59,7 +63,7 @@ async def plan_departure(cluster: SshClusterClient, machine: RemoteHost, *, forc
             f"If the cluster has other masters, run on one: orchestra member remove {name} && {forget_node}",
         )
     if others := [each for each in masters if each != name]:
-        await removal.check_removable(cluster, machine, force=force)
+        await removal.check_removable(fleet, features, machine, force=force)
         consequence = f"This drains {name}, and takes it out of the cluster of {abbreviate_names(others)}."
         next_steps = "To manage the other machines from here or elsewhere: orchestra fleet up USER@HOST..."
         if len(others) == 2:

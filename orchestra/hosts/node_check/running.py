@@ -11,14 +11,13 @@ import json
 import os
 import secrets
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import Forbidden, NotFound, OrchestraError
 from orchestra.client import Client
 from orchestra.client.credentials import Credentials
-from orchestra.features.ingress.model.haproxy_program import NoHAProxy, find_haproxy
 from orchestra.hosts.node_check import pods, probe
 from orchestra.hosts.node_check.image import build_image, serving
 from orchestra.hosts.node_check.pods import NAME, NAMESPACE, Manifest, NodeReport
@@ -46,7 +45,9 @@ class AgentFlags(NamedTuple):
     ignores_images: bool
 
 
-async def check_node(flags: AgentFlags, seconds: float, keep_seconds: int) -> NodeReport:
+async def check_node(
+    flags: AgentFlags, routing_limitations: Callable[[], list[str]], seconds: float, keep_seconds: int
+) -> NodeReport:
     """Runs the test pod, for at most `seconds`. The node keeps the test image for `keep_seconds` afterwards.
 
     Raises: OrchestraError if the node runs no pod at all; OSError.
@@ -60,7 +61,7 @@ async def check_node(flags: AgentFlags, seconds: float, keep_seconds: int) -> No
     masters = ",".join(filter(None, (flags.local_master, state.masters)))
     with _locked(flags.data_dir):
         async with Client(masters, credentials=credentials, retry_seconds=_CALL_SECONDS) as client:
-            return await _NodeCheck(client, state.name, flags, seconds).run(keep_seconds)
+            return await _NodeCheck(client, state.name, flags, routing_limitations, seconds).run(keep_seconds)
 
 
 @contextlib.contextmanager
@@ -75,9 +76,17 @@ def _locked(data_dir: Path) -> Iterator[None]:
 
 
 class _NodeCheck:
-    def __init__(self, client: Client, node: str, flags: AgentFlags, seconds: float) -> None:
+    def __init__(
+        self,
+        client: Client,
+        node: str,
+        flags: AgentFlags,
+        routing_limitations: Callable[[], list[str]],
+        seconds: float,
+    ) -> None:
         self._client = client
         self._node = node
+        self._routing_limitations = routing_limitations
         self._seconds = seconds
         # The paths are fixed, so that a check replaces what a killed one has left.
         self._manifest = flags.manifest_dir / f"{NAME}.json"
@@ -93,11 +102,7 @@ class _NodeCheck:
 
     async def _check(self, lacking: Mapping[str, str], keep_seconds: int) -> NodeReport:
         """Tests all that the node claims to have. `lacking` is the result of `pods.lacking_conditions`."""
-        limitations = list(lacking.values())
-        try:
-            await asyncio.to_thread(find_haproxy)
-        except NoHAProxy as error:
-            limitations.append(f"it serves no Ingress and no Gateway: {error}")
+        limitations = [*lacking.values(), *await asyncio.to_thread(self._routing_limitations)]
         if self._ignores_images:
             limitations.append("it runs no images: the agent runs with --images=ignore")
         elif "PodsIsolated" not in lacking:

@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 from pathlib import Path
 
+from orchestra.features.drbd.hosts import mirror_findings
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet.inventory.files import parse_hosts
@@ -37,7 +38,7 @@ async def examined(
     ]
     return [
         [each for each in found if each not in host_findings(own, MachinePurpose())]
-        for own, found in zip(facts, await examine_hosts(hosts), strict=True)
+        for own, found in zip(facts, await examine_hosts(hosts, mirror_findings), strict=True)
     ]
 
 

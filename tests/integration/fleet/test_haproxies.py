@@ -22,6 +22,7 @@ from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
+from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from tests.integration.fleet.debian_mirror import Mirror
@@ -65,7 +66,11 @@ async def test_a_node_gets_haproxy_of_its_own_and_gets_its_fixes(mirror, tmp_pat
             async def bring(archive=mirror.archive):
                 before = out.tell()
                 let_a_day_pass(cache)
-                await ensure_haproxy(BundleBuilder(cache=cache, say=fleet.print_line, debian=archive), remote)
+                await ensure_haproxy(
+                    ProgramSupply(
+                        fleet, BundleBuilder(cache=cache, say=fleet.print_line, debian=archive), remote
+                    )
+                )
                 return out.getvalue()[before:]
 
             away = DebianArchive((tmp_path / "away").as_uri())
@@ -112,8 +117,12 @@ async def test_a_node_without_wireguard_gets_wireguard_go(mirror, tmp_path):
             remote.facts = replace(remote.facts, has_kernel_wireguard=False)
             away = DebianArchive((tmp_path / "away").as_uri())
             with pytest.raises(OrchestraError, match="gets no wireguard-go"):
-                await ensure_wireguard(BundleBuilder(cache=tmp_path / "cache", debian=away), remote)
-            await ensure_wireguard(BundleBuilder(cache=tmp_path / "cache", debian=mirror.archive), remote)
+                await ensure_wireguard(
+                    ProgramSupply(fleet, BundleBuilder(cache=tmp_path / "cache", debian=away), remote)
+                )
+            await ensure_wireguard(
+                ProgramSupply(fleet, BundleBuilder(cache=tmp_path / "cache", debian=mirror.archive), remote)
+            )
             await releases.prune(remote.shell)
             # The agent starts it with an empty environment, and expects the socket once it has returned.
             machines.run("pi1", f"env -i {FLEET_PROGRAM} orchw1 && test -S /run/wireguard/orchw1.sock")

@@ -18,6 +18,7 @@ from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
+from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.rolling_changes import copy_upgrade
 from orchestra.hosts.fleet.ssh.shell import SshPool
@@ -62,7 +63,7 @@ async def test_a_host_gets_debian_s_restic_and_without_any_keeps_its_working_bac
                 node = fleet.remotes[0]
                 await node.inspect()
                 bundles = BundleBuilder(cache=tmp_path / "cache", say=fleet.print_line, debian=debian)
-                await ensure_restic(bundles, node, fleet)
+                await ensure_restic(ProgramSupply(fleet, bundles, node))
                 assert ("restic" in output.getvalue()) == (debian is mirror or bool(flags))
                 assert ("warning: it gets no restic" in output.getvalue()) == bool(flags)
                 assert node.relies_on_other_restic == bool(flags)

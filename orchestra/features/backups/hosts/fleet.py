@@ -1,15 +1,14 @@
-"""Installs restic on every host, so that `orchestra backup enable` works without SSH.
+"""Installs restic on every host, so that `orchestra backup enable` works without SSH."""
 
-The user's computer downloads it, so a host needs no internet access.
-"""
+from functools import partial
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.host_programs import RESTIC_VERSION
 from orchestra.features.backups.hosts.debian import RESTIC
+from orchestra.features.backups.hosts.provider import locked_or_debians, locked_package, locked_restic
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.operation import FleetOperation
-from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import MASTER
 
@@ -26,35 +25,29 @@ async def _backups_use_restic(fleet: FleetOperation) -> bool:
     return await fleet.cluster.backup_state() in ("on", "paused")
 
 
-async def ensure_restic(
-    bundles: BundleBuilder,
-    remote: RemoteHost,
-    fleet: FleetOperation,
-    *,
-    restores_volumes: bool = False,
-    dry_run: bool = False,
-) -> None:
+async def ensure_restic(supply: ProgramSupply) -> None:
     """Installs or updates restic on a host.
 
-    A failure is a warning if the backups use restic, or if `restores_volumes` says that the nodes are about
-    to get their volumes from it, unless the host has that version of its own.
+    A failure is a warning if the backups use restic, or if the nodes are about to get their volumes from it,
+    unless the host has that version of its own.
     Raises: Unreachable if SSH fails.
     """
-    # The name of the archive that the host has got before. It changes with the version of the package.
+    remote = supply.remote
     installed = await releases.find_program_part(remote.shell, RESTIC)
-    if dry_run:
-        remote.show_note("would look for a newer restic" if installed else "would get restic")
-        return
+    fetch = partial(
+        locked_or_debians,
+        locked_package(remote.facts.user_arch, remote.facts.libc),
+        partial(supply.bundles.locked_program, pack_program=locked_restic),
+        partial(supply.from_debian, RESTIC, installed),
+    )
     try:
-        part = await bundles.restic(remote.facts, may_be_old=not installed)
-        if part.name != installed:
-            remote.show_step("copying restic")
-            await releases.add_program(remote.shell, RESTIC, part)
-            remote.show_step("has restic")
+        await supply.install(RESTIC, installed, fetch)
     except Unreachable:
         raise
     except OrchestraError as error:
-        if "restic" in remote.facts.programs or not (restores_volumes or await _backups_use_restic(fleet)):
+        if "restic" in remote.facts.programs or not (
+            supply.restores_volumes or await _backups_use_restic(supply.fleet)
+        ):
             return
         if installed:
             remote.show_note(f"warning: it keeps its restic, which may lack security fixes: {error}")

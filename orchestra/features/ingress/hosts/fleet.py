@@ -1,7 +1,6 @@
 """Installs Debian's HAProxy on nodes, for `orchestra install`, `fleet up` and `fleet upgrade`.
 
-A node gets it even if its system has HAProxy, which an update could replace or remove. The user's computer
-downloads it from Debian's archive, packs it, and caches it.
+A node gets it even if its system has HAProxy, which an update could replace or remove.
 """
 
 from collections.abc import Sequence
@@ -15,39 +14,26 @@ from orchestra.features.ingress.model.haproxy_program import (
     why_unusable,
 )
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.builder import BundleBuilder
-from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import AGENT
 
 
-async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
+async def ensure_haproxy(supply: ProgramSupply) -> None:
     """Installs Debian's newest HAProxy on a node, or updates it.
 
     A node can use its system's HAProxy, and a cluster works without any, so a failure is only reported.
     Raises: Unreachable if SSH fails.
     """
+    remote = supply.remote
     if AGENT not in remote.host.roles:
         return
-    # The name of the HAProxy archive that Orchestra has installed on the host before, or "" if there is none.
-    # The name changes with the versions of the Debian packages in the archive.
     installed = ""
     version_outputs: list[str] = []
     try:
         installed, version_outputs = await releases.find_haproxies(remote.shell)
-        if dry_run:
-            remote.show_note("would look for a newer HAProxy" if installed else "would get HAProxy")
-            return
-        architecture = remote.facts.user_arch
-        # For a first installation, an older archive from this computer's cache is used if the download fails.
-        archive = await bundles.program(HAPROXY, architecture, may_be_old=not installed)
-        if archive.name != installed:
-            remote.show_step("copying HAProxy")
-            await releases.add_program(remote.shell, HAPROXY, archive)
-            # Replace "copying HAProxy", which would otherwise stay on screen until this host's next step.
-            remote.show_step("has HAProxy")
-            if installed:
-                remote.show_note("has a newer HAProxy, which a running proxy takes at its next reload")
+        if await supply.install(HAPROXY, installed) and installed:
+            remote.show_note("has a newer HAProxy, which a running proxy takes at its next reload")
     except Unreachable:
         raise
     except OrchestraError as error:

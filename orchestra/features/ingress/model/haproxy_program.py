@@ -170,3 +170,12 @@ def haproxy_remedy(*, is_installed: bool) -> str:
         if shutil.which(name, path=":".join(SYSTEM_FOLDERS)):
             return f"run `sudo {command}`"
     return "install the distribution's package haproxy"
+
+
+def routing_limitations() -> list[str]:
+    """Returns the limitation of a node without HAProxy, for `orchestra service check`. It blocks."""
+    try:
+        find_haproxy()
+    except NoHAProxy as error:
+        return [f"it serves no Ingress and no Gateway: {error}"]
+    return []

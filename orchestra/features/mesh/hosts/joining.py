@@ -14,11 +14,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.mesh.hosts.status import path_problems, read_status
+from orchestra.features.mesh.hosts.status import pair_that_needs, path_problems, read_status
+from orchestra.features.mesh.hosts.survey import survey_hosts
 from orchestra.features.mesh.hosts.wireguard import ensure_wireguard
 from orchestra.hosts.fleet.address_changes import readdress_masters, redirect_agents
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
+from orchestra.hosts.fleet.features import Survey
 from orchestra.hosts.fleet.operation import FleetOperation
+from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import abbreviate_names
@@ -56,13 +59,16 @@ def reaches_directly(remote: RemoteHost, master: RemoteHost) -> bool:
 
 
 @dataclass
-class MeshJoin:
-    """The steps that bring a fleet's agents into the mesh. All methods raise OrchestraError."""
+class FleetMesh:
+    """Brings a fleet's agents into the mesh, and checks its paths. All methods raise OrchestraError."""
 
     fleet: FleetOperation
-    bundles: BundleBuilder
-    # Starts the agent of a new host, and waits until its node is Ready.
-    join_agent: Callable[[RemoteHost], Awaitable[None]]
+
+    async def survey(self) -> Survey:
+        return await survey_hosts(self.fleet)
+
+    async def ensure_wireguard(self, supply: ProgramSupply) -> None:
+        await ensure_wireguard(supply)
 
     async def readmit_agents(self) -> None:
         """Invites the members again whose nodes are not Ready, before their agents are restarted.
@@ -88,26 +94,33 @@ class MeshJoin:
         unready = [each for each in members if each.name not in nodes or not is_ready(nodes[each.name])]
         await self.fleet.run_on_each(unready, readmit)
 
-    async def join_agents(self, new_agents: Sequence[RemoteHost]) -> None:
+    async def connect(
+        self,
+        new_agents: Sequence[RemoteHost],
+        join: Callable[[RemoteHost], Awaitable[None]],
+        bundles: BundleBuilder,
+    ) -> bool:
         """Joins the new agents: first the ones that reach a master, then the hubs, and then the others.
 
         A hub can be reached from other sites. An invitation is useful only if it lists one, or is for one.
+        `join` starts an agent, and waits until its node is Ready. Returns whether all nodes are connected.
         """
         fleet = self.fleet
         waiting = list(new_agents)
         while waiting:
-            await self._move_masters()
+            await self._move_masters(bundles)
             masters = [each for each in fleet.cluster.master_hosts() if not each.failure]
             wave = [each for each in waiting if any(reaches_directly(each, master) for master in masters)]
             if not wave:
                 wave = [each for each in waiting if each.place.is_hub] or waiting
                 await fleet.run_on_each(wave, lambda each: invite(fleet, each))
                 # The first invitation starts the mesh, and only then can a master move into it.
-                await self._move_masters()
-            await fleet.run_on_each(wave, self.join_agent)
+                await self._move_masters(bundles)
+            await fleet.run_on_each(wave, join)
             await self.explain_failures(wave)
             waiting = [each for each in waiting if each not in wave]
-        await self._move_masters(ask_always=True)
+        await self._move_masters(bundles, ask_always=True)
+        return await self._check_paths(bundles)
 
     async def explain_failures(self, remotes: Sequence[RemoteHost]) -> None:
         """Prints why the other nodes have no path to those of these hosts that have failed."""
@@ -133,7 +146,7 @@ class MeshJoin:
     def _members(self) -> list[RemoteHost]:
         return [each for each in self.fleet.working if each.installed.has_joined(AGENT) and each.is_member]
 
-    async def _move_masters(self, *, ask_always: bool = False) -> None:
+    async def _move_masters(self, bundles: BundleBuilder, *, ask_always: bool = False) -> None:
         """Makes the masters in overlapping ranges advertise their mesh addresses.
 
         The survey predicts an overlap, so a master can move while its own address still works. With
@@ -157,7 +170,7 @@ class MeshJoin:
         ]
         running = [each for each in moving if each.installed.has_joined(MASTER)]
         # Without working paths, the masters would lose each other.
-        problems = await self._wait_for_paths() if running else {}
+        problems = await self._wait_for_paths(bundles) if running else {}
         if problems:
             raise OrchestraError(
                 f"the master of {abbreviate_names([each.name for each in running])} must move into the mesh, "
@@ -167,7 +180,7 @@ class MeshJoin:
         if await readdress_masters(fleet):
             await redirect_agents(fleet, all_agents=True)
 
-    async def _wait_for_paths(self) -> dict[str, str]:
+    async def _wait_for_paths(self, bundles: BundleBuilder) -> dict[str, str]:
         """Waits until the nodes are connected. Returns the problems that remain, by node."""
         members = self._members()
         now = asyncio.get_running_loop().time
@@ -181,18 +194,35 @@ class MeshJoin:
             # The masters may have found more sites than the survey.
             if not has_wireguard and any(each["error"] for each in status["members"]):
                 has_wireguard = True
-                await self.fleet.run_on_each(members, lambda each: ensure_wireguard(self.bundles, each))
+                await self.fleet.run_on_each(
+                    members, lambda each: ensure_wireguard(ProgramSupply(self.fleet, bundles, each))
+                )
             for remote in members:
                 if remote.name in problems:
                     remote.show_step("waits for its paths to the other sites")
             await asyncio.sleep(_POLL_SECONDS)
 
-    async def check_paths(self) -> bool:
+    async def _check_paths(self, bundles: BundleBuilder) -> bool:
         """Returns whether all nodes are connected. The hosts of the others fail, with the cause."""
-        problems = await self._wait_for_paths()
+        problems = await self._wait_for_paths(bundles)
 
         async def fail(remote: RemoteHost) -> None:
             raise OrchestraError(problems[remote.name])
 
         await self.fleet.run_on_each([each for each in self.fleet.working if each.name in problems], fail)
         return not problems
+
+    async def problems_of_ready_nodes(self, ready: Sequence[RemoteHost]) -> dict[str, str]:
+        """Returns why some of these hosts are not connected to the other sites, by name."""
+        return path_problems(
+            await read_status(self.fleet.cluster), [each.name for each in ready if each.is_member]
+        )
+
+    async def check_removable(self, remote: RemoteHost) -> None:
+        """Refuses to remove the only relay between two sites."""
+        pair = pair_that_needs(await read_status(self.fleet.cluster), relay=remote.name)
+        if pair is not None:
+            raise OrchestraError(
+                f"{pair[0]} and {pair[1]} reach each other only through it: add another host with a public "
+                "address first, or add --force"
+            )

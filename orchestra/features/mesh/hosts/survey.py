@@ -11,7 +11,7 @@ import socket
 from collections.abc import Sequence
 from dataclasses import replace
 from ipaddress import ip_address
-from typing import Final, NamedTuple
+from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.features.mesh.hosts import topology
@@ -20,6 +20,7 @@ from orchestra.features.mesh.hosts.new_masters import masters_at_other_sites
 from orchestra.features.mesh.hosts.status import read_status
 from orchestra.features.mesh.hosts.topology import Answers, Probe, SurveyedHost
 from orchestra.hosts.doctor.purpose import MachinePurpose, RolePort
+from orchestra.hosts.fleet.features import Survey
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import PUBLIC_ADDRESS, Place
 from orchestra.hosts.fleet.preflight import run_probe
@@ -30,18 +31,6 @@ from orchestra.objects.network import sites
 
 _SSH_PORT: Final = 22
 _RESOLVE_SECONDS: Final = 5.0
-
-
-class Survey(NamedTuple):
-    """The result of a survey, apart from each host's `place`."""
-
-    findings: dict[RemoteHost, list[Finding]]
-    # Whether the cluster will certainly have a mesh.
-    needs_mesh: bool = False
-    # Whether it may have one. The masters have the last word on the sites, and are then asked.
-    may_need_mesh: bool = False
-    # The names of the new masters that take the Secrets to another site.
-    remote_masters: Sequence[str] = ()
 
 
 async def survey_hosts(fleet: FleetOperation) -> Survey:

@@ -1,37 +1,25 @@
-"""Installs wireguard-go over SSH on members of the mesh whose kernel has no WireGuard.
-
-Only a cluster that needs a mesh gets it. As with HAProxy, the user's computer downloads the program from
-Debian's package repository.
-"""
+"""Installs wireguard-go over SSH on members of the mesh whose kernel has no WireGuard."""
 
 from orchestra.base.errors import OrchestraError
 from orchestra.features.mesh.hosts.debian import WIREGUARD_GO
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.bundles.builder import BundleBuilder
-from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import AGENT
 
 
-async def ensure_wireguard(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
+async def ensure_wireguard(supply: ProgramSupply) -> None:
     """Installs or updates wireguard-go on a node that has no WireGuard of its own.
 
     Raises: OrchestraError if the node is left without WireGuard.
     """
+    remote = supply.remote
     facts = remote.facts
     if AGENT not in remote.host.roles or facts.has_kernel_wireguard or facts.has_wireguard_go:
         return
-    # The name of the archive that the host has got before. It changes with the version of the package.
     installed = await releases.find_program_part(remote.shell, WIREGUARD_GO)
-    if dry_run:
-        remote.show_note("would look for a newer wireguard-go" if installed else "would get wireguard-go")
-        return
     try:
-        part = await bundles.program(WIREGUARD_GO, facts.user_arch, may_be_old=not installed)
-        if part.name != installed:
-            remote.show_step("copying wireguard-go")
-            await releases.add_program(remote.shell, WIREGUARD_GO, part)
-            remote.show_step("has wireguard-go")
+        await supply.install(WIREGUARD_GO, installed)
     except Unreachable:
         raise
     except OrchestraError as error:

@@ -6,17 +6,15 @@ HAProxy, restic and wireguard-go are supplied as parts too.
 import asyncio
 import contextlib
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from orchestra.base.dashboard_libraries import REMEDY, lacks_libraries
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.hosts.debian import RESTIC
-from orchestra.features.backups.hosts.provider import locked_or_debians, locked_package, locked_restic
 from orchestra.hosts.debian.archive import ArchiveUnreachable, DebianArchive
-from orchestra.hosts.debian.programs import DebianProgram, cached_program, newest_program
+from orchestra.hosts.debian.programs import DebianProgram, PackedProgram, cached_program, newest_program
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.bundles import wheels
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, pack
@@ -143,20 +141,17 @@ class BundleBuilder:
                 return BundlePart(*cached)
         raise part_or_error
 
-    async def restic(self, facts: MachineFacts, *, may_be_old: bool) -> BundlePart:
-        """Returns the locked restic, or else Debian's, like `program`."""
-        return await locked_or_debians(
-            locked_package(facts.user_arch, facts.libc),
-            self._locked_restic,
-            lambda: self.program(RESTIC, facts.user_arch, may_be_old=may_be_old),
-        )
-
-    async def _locked_restic(self, package: CondaPackage) -> BundlePart:
+    async def locked_program(
+        self,
+        package: CondaPackage,
+        pack_program: Callable[[CondaPackage, BuildWorkspace], Awaitable[PackedProgram]],
+    ) -> BundlePart:
+        """Returns a program of conda-forge, which is packed once for all hosts."""
         async with self._programs_lock:
             if package not in self._programs:
                 try:
                     with self._workspace() as workspace:
-                        self._programs[package] = BundlePart(*await locked_restic(package, workspace))
+                        self._programs[package] = BundlePart(*await pack_program(package, workspace))
                 except OrchestraError as error:
                     self._programs[package] = error
         part_or_error = self._programs[package]

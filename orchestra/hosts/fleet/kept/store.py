@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.compose.hosts import DataObject, read_data_objects
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
+from orchestra.hosts.fleet.kept.data_objects import DataObject, DataOwner
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import RESTORE_FOLDER
 from orchestra.objects.kinds import CONFIG_MAP, PERSISTENT_VOLUME
@@ -43,13 +43,15 @@ class Remains(NamedTuple):
     may_have_data: bool = True
 
 
-async def read_remains(cluster: SshClusterClient, warn: Callable[[str], None]) -> Remains:
-    data_objects = await read_data_objects(cluster, warn)
+async def read_remains(
+    cluster: SshClusterClient, owner: DataOwner | None, warn: Callable[[str], None]
+) -> Remains:
+    data_objects = await owner.read(cluster, warn) if owner else []
     try:
         volumes = await cluster.get_objects(PERSISTENT_VOLUME)
         named = await cluster.get_objects(CONFIG_MAP, "-A", f"--field-selector=metadata.name={RECORDS}")
     except OrchestraError:
-        # `read_data_objects` has warned.
+        # `owner.read` has warned.
         return Remains(data_objects)
     has_folders = any(record.file_count for each in named for record in read_records(each))
     return Remains(data_objects, has_folders or not all(map(is_marked_for_erasure, volumes)))

@@ -15,8 +15,8 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.compose.hosts import DataObject, data_objects_for, follow_renamed_node
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
+from orchestra.hosts.fleet.kept.data_objects import DataObject, DataOwner, data_objects_for
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS
@@ -229,14 +229,17 @@ async def announce_kept_volumes(remote: RemoteHost) -> None:
             await remote.shell.run(_WRITE_RECORD, _data_dir(remote), each.metadata.name, stdin=record)
 
 
-async def adopt_kept_volumes(cluster: SshClusterClient, remote: RemoteHost) -> None:
+async def adopt_kept_volumes(
+    cluster: SshClusterClient, remote: RemoteHost, data_owner: DataOwner | None
+) -> None:
     """Creates the objects of a host's manifest that the cluster lacks. Raises: OrchestraError."""
     listed, data_objects = await read_manifest(remote)
     if not listed:
         return
     known = {each.metadata.name: each for each in await cluster.get_objects(PERSISTENT_VOLUME)}
     # The host may have another name than it had when the manifest was written.
-    follow_renamed_node(data_objects, listed[0], remote.name)
+    if data_owner:
+        data_owner.follow_renamed_node(data_objects, listed[0], remote.name)
     kept = [reusable_volume(each, remote.name) for each in await _with_data(remote, listed)]
     for each in (*kept, *data_objects):
         drop_ineffective(each)

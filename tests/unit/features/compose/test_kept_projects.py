@@ -1,6 +1,7 @@
 """A Compose project finds its data in the cluster that follows an uninstallation."""
 
-from orchestra.features.compose.hosts import DataObject, data_objects_for, follow_renamed_node
+from orchestra.features.compose.hosts import follow_renamed_node
+from orchestra.hosts.fleet.kept.data_objects import DataObject, data_objects_for
 from orchestra.objects import volumes
 from orchestra.pb import storage
 from tests.unit.features.compose.conversion.converting import node, run, service

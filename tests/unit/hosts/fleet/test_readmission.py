@@ -2,7 +2,7 @@
 
 import io
 
-from orchestra.features.mesh.hosts.joining import MeshJoin
+from orchestra.features.mesh.hosts.joining import FleetMesh
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
@@ -45,7 +45,7 @@ async def test_one_failure_does_not_keep_the_other_hosts_from_their_invitations(
     for remote in fleet.remotes:
         remote.facts = MachineFacts(address="192.168.1.11", is_in_mesh=True)
         remote.installed = Installation(settings={role: {} for role in roles[remote.name]})
-    await MeshJoin(fleet, None, None).readmit_agents()
+    await FleetMesh(fleet).readmit_agents()
     assert machines.accepted == ["pi2"]
     assert "pi1  warning: it gets no new invitation: No space left on device" in out.getvalue()
     assert fleet.working == fleet.remotes
