@@ -17,8 +17,9 @@ REMEDY: Final = (
 
 def lacks_libraries(file_names: Collection[str]) -> bool:
     """Whether a wheel of any release with these files has the dashboard's page, but not its libraries."""
-    has_libraries = any(name.startswith(f"{_PAGE}/vendor/") for name in file_names)
-    return f"{_PAGE}/index.html" in file_names and not has_libraries
+    # Releases differ in the package that has the dashboard.
+    has_page = any(name.endswith("/dashboard/page/index.html") for name in file_names)
+    return has_page and not any("/dashboard/page/vendor/" in name for name in file_names)
 
 
 def dashboard_problem() -> str:
