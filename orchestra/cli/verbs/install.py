@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 def _run(features: Callable[[], "FleetFeatures"], session: Session, *, installs: bool) -> int:
     import asyncio
 
-    from orchestra.cli.install import commands
+    from orchestra.cli.install.commands import install, uninstall
 
-    return asyncio.run((commands.install if installs else commands.uninstall)(features(), session))
+    return asyncio.run((install if installs else uninstall)(features(), session))
 
 
 _TIMEOUT = Flag("timeout", "How long each step may take.", type="duration", default=300.0)

@@ -69,11 +69,12 @@ async def test_wheels_are_the_hosts_and_are_downloaded_once(needing, index, said
     assert len(said) == 1
 
 
+@pytest.mark.parametrize("package", ["features", "api/rest"], ids=["current", "0.7.0"])
 @pytest.mark.parametrize(("library", "warnings"), [("vendor/preact.js", 0), ("main.js", 1)])
 async def test_only_a_wheel_without_the_dashboards_libraries_gets_a_warning(
-    index, said, tmp_path, library, warnings
+    index, said, tmp_path, package, library, warnings
 ):
-    page = "orchestra/features/dashboard/page"
+    page = f"orchestra/{package}/dashboard/page"
     files = {"orchestra/__init__.py": "", f"{page}/index.html": "", f"{page}/{library}": ""}
     index("there")
     wheel = write_wheel(tmp_path, "orchestra-cluster", "1.0", files, ["there"])

@@ -1,12 +1,15 @@
-"""Finds the words that a command's code can read, by following its references through `orchestra.cli`."""
+"""Finds the words that a command's code can read, by following its references through the commands."""
 
 import ast
 import functools
 import importlib
 import inspect
+import re
 from pathlib import Path
 
 from orchestra.cli.command import Command
+
+_COMMAND_CODE = re.compile(r"orchestra\.(cli|features\.\w+\.commands)\b")
 
 
 @functools.cache
@@ -16,10 +19,10 @@ def _tree(module: str) -> ast.Module:
 
 @functools.cache
 def _names(module: str) -> dict[str, ast.AST | tuple[str, str]]:
-    """Returns a module's definitions, and the origin of each name that it imports from `orchestra.cli`."""
+    """Returns a module's definitions, and the origin of each name that it imports from other commands."""
     names: dict[str, ast.AST | tuple[str, str]] = {}
     for node in ast.walk(_tree(module)):
-        if isinstance(node, ast.ImportFrom) and str(node.module).startswith("orchestra.cli"):
+        if isinstance(node, ast.ImportFrom) and _COMMAND_CODE.match(str(node.module)):
             names.update({each.asname or each.name: (str(node.module), each.name) for each in node.names})
     for node in _tree(module).body:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
@@ -66,6 +69,7 @@ def _imported(module: str, name: str) -> object:
 
 def words_read_by(command: Command) -> set[str]:
     handler = command.run or command.run_standalone
+    passed = [each for each in getattr(handler, "args", ()) if inspect.isfunction(each)]
     handler = getattr(handler, "func", handler)
     variables = inspect.getclosurevars(handler).nonlocals
     if "module" in variables:
@@ -74,6 +78,7 @@ def words_read_by(command: Command) -> set[str]:
         # A lambda names the function that does the work.
         names = (handler.__qualname__.partition(".")[0], *handler.__code__.co_names)
         pending = {(handler.__module__, name) for name in names}
+    pending |= {(each.__module__, each.__name__) for each in passed}
     seen = set()
     words = set()
     while pending:
