@@ -1,17 +1,18 @@
-"""The flags of `orchestra master` that give all masters one common address.
+"""Checks the addresses in a master's flags, and has the flags that give all masters one common address.
 
-That address is a virtual IP that moves between the masters, a DNS name, or a load balancer. A kubeconfig can
-then name a single server and still survive the loss of a master.
+The common address is a virtual IP that moves between the masters, a DNS name, or a load balancer. A
+kubeconfig can then name a single server and still survive the loss of a master.
 """
 
 from dataclasses import replace
 from ipaddress import ip_address
 from typing import Final
 
+from orchestra.aio.rpc.channel import check_address
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
-from orchestra.master.settings import MasterSettings, host_of
+from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network.ranges import pool_networks
 
@@ -106,3 +107,40 @@ def with_addresses(settings: MasterSettings, virtual_ip: list[str], cluster_addr
         cluster_address=host_port(host, port or int(own_port)),
         tls_names=tuple(dict.fromkeys((*settings.tls_names, host, *virtual_ips))),
     )
+
+
+def valid_address(flag: str, address: str) -> str:
+    try:
+        return check_address(address)
+    except UsageError as error:
+        raise UsageError(f"{flag}: {error}") from None
+
+
+def reachable_address(flag: str, address: str) -> str:
+    """Validates and returns an address that other machines connect to."""
+    valid_address(flag, address)
+    if is_wildcard(address):
+        raise UsageError(f"{flag}: {address} cannot be connected to: use an address of the machine")
+    if address.endswith(":0"):
+        raise UsageError(f"{flag}: {address} has no port")
+    return address
+
+
+def initial_cluster(words: list[str]) -> dict[str, str]:
+    """Parses --initial-cluster, and returns the peer address of each master by name. Raises: UsageError."""
+    found: dict[str, str] = {}
+    for word in words:
+        name, equals, address = word.partition("=")
+        if not equals or not name:
+            raise UsageError(f'--initial-cluster takes NAME=HOST:PORT pairs, got "{word}"')
+        if name in found:
+            raise UsageError(f"--initial-cluster names {name} twice")
+        name_problem = dns_subdomain(name)
+        if name_problem:
+            raise UsageError(f'--initial-cluster: "{name}" is not a valid name')
+        address = reachable_address("--initial-cluster", address)
+        other = next((known for known, known_address in found.items() if known_address == address), "")
+        if other:
+            raise UsageError(f"--initial-cluster gives {other} and {name} the same address {address}")
+        found[name] = address
+    return found

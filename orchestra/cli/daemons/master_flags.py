@@ -11,6 +11,7 @@ from typing import Any
 from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import UsageError
 from orchestra.cli.daemons import acme_flags, address_flags, network_flags, oidc_flags, security_flags
+from orchestra.cli.daemons.address_flags import initial_cluster, reachable_address, valid_address
 from orchestra.cli.daemons.etcd_flags import FLAGS as ETCD_FLAGS
 from orchestra.cli.daemons.etcd_flags import etcd_settings
 from orchestra.cli.daemons.flag_sources import CONFIG
@@ -95,7 +96,7 @@ FLAGS = (
         type="list",
         # In the --config file, the value may be a map: {m1: HOST:PORT} is read as m1=HOST:PORT.
         pair_separator="=",
-        check=lambda words: initial_cluster(words),  # noqa: PLW0108 - it is defined below
+        check=initial_cluster,
     ),
     Flag(
         "initial-cluster-token",
@@ -197,24 +198,26 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
     settings = MasterSettings(
         name=options.name,
         data_dir=Path(options.data_dir),
-        listen=_address("--listen", options.listen),
+        listen=valid_address("--listen", options.listen),
         node_eviction_grace_ms=int(options.node_eviction_grace * 1000)
         if "node-eviction-grace" in given_flags
         else None,
         node_lease_ms=int(options.node_lease * 1000) or None,
         site_cut_timeout_ms=int(options.site_cut_timeout * 1000),
         node_ping_timeout_ms=int(options.node_ping_timeout * 1000),
-        advertise=_reachable_address("--advertise", options.advertise) if options.advertise else "",
+        advertise=reachable_address("--advertise", options.advertise) if options.advertise else "",
         follows_address=options.follow_address,
         peer_listen=peer_listen,
         peer_advertise=peer_advertise,
         initial_cluster=initial,
         initial_cluster_token=options.initial_cluster_token,
-        join=tuple(_reachable_address("--join", address) for address in options.join),
+        join=tuple(reachable_address("--join", address) for address in options.join),
         learner=options.learner,
-        etcd_listen=_address("--etcd-listen", options.etcd_listen) if options.etcd_listen else "",
+        etcd_listen=valid_address("--etcd-listen", options.etcd_listen) if options.etcd_listen else "",
         progress_seconds=options.watch_progress_notify_interval,
-        metrics_listen=_address("--metrics-listen", options.metrics_listen) if options.metrics_listen else "",
+        metrics_listen=valid_address("--metrics-listen", options.metrics_listen)
+        if options.metrics_listen
+        else "",
         maintenance=maintenance_flags.maintenance_settings(options),
         node_autoscaler=autoscaler_flags.autoscaler_settings(options),
         etcd=etcd,
@@ -241,28 +244,8 @@ def _validated_etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple
                     f"--{flag} is for the embedded store, and cannot be used with --store={options.store}"
                 )
     for address in addresses:
-        _reachable_address("--store", address)
+        reachable_address("--store", address)
     return addresses, access
-
-
-def initial_cluster(words: list[str]) -> dict[str, str]:
-    """Parses --initial-cluster, and returns the peer address of each master by name. Raises: UsageError."""
-    found: dict[str, str] = {}
-    for word in words:
-        name, equals, address = word.partition("=")
-        if not equals or not name:
-            raise UsageError(f'--initial-cluster takes NAME=HOST:PORT pairs, got "{word}"')
-        if name in found:
-            raise UsageError(f"--initial-cluster names {name} twice")
-        name_problem = dns_subdomain(name)
-        if name_problem:
-            raise UsageError(f'--initial-cluster: "{name}" is not a valid name')
-        address = _reachable_address("--initial-cluster", address)
-        other = next((known for known, known_address in found.items() if known_address == address), "")
-        if other:
-            raise UsageError(f"--initial-cluster gives {other} and {name} the same address {address}")
-        found[name] = address
-    return found
 
 
 def _check_flag_combination(options: Any, given_flags: set[str], initial: Mapping[str, str]) -> None:
@@ -288,7 +271,7 @@ def _peer_addresses(options: Any, initial: Mapping[str, str]) -> tuple[str, str]
     listen = options.peer_listen or own
     if not listen:
         return "", ""
-    _address("--peer-listen", listen)
+    valid_address("--peer-listen", listen)
     if own:
         return listen, own
     if not is_wildcard(listen):
@@ -299,20 +282,3 @@ def _peer_addresses(options: Any, initial: Mapping[str, str]) -> tuple[str, str]
             "one for other masters (with the API's port)"
         )
     return listen, f"{host_of(options.advertise)}:{listen.rpartition(':')[2]}"
-
-
-def _address(flag: str, address: str) -> str:
-    try:
-        return check_address(address)
-    except UsageError as error:
-        raise UsageError(f"{flag}: {error}") from None
-
-
-def _reachable_address(flag: str, address: str) -> str:
-    """Validates and returns an address that other machines connect to."""
-    _address(flag, address)
-    if is_wildcard(address):
-        raise UsageError(f"{flag}: {address} cannot be connected to: use an address of the machine")
-    if address.endswith(":0"):
-        raise UsageError(f"{flag}: {address} has no port")
-    return address

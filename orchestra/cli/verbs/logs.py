@@ -229,7 +229,8 @@ async def _logs(route_log: _RouteLog, session: Session) -> int:
     options = session.options
     line_range = _line_range(session)
     type_name, slash, name = next(iter(session.arguments), "").partition("/")
-    if slash and (print_route_log := route_log(type_name)):
+    print_route_log = route_log(type_name) if slash else None
+    if print_route_log:
         return await print_route_log(session, name, line_range.tail, line_range.start())
     if options.deleted and not session.arguments and not options.selector:
         await deleted_pods.print_deleted(session)

@@ -396,7 +396,7 @@ def _new_cluster_identity(session: Session, backup_hash: str) -> "Bootstrap":
     or by default from the backup's hash.
     """
     options = session.options
-    from orchestra.cli.daemons.master_flags import initial_cluster
+    from orchestra.cli.daemons.address_flags import initial_cluster
     from orchestra.store.replication.storage.bootstrap import several_members, single_member
 
     members = initial_cluster(options.initial_cluster)
