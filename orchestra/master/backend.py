@@ -4,14 +4,13 @@ The store is the masters' own Raft group or an external etcd. With a Raft group,
 leads that group.
 """
 
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.api.grpc.members import Members
-from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.recorder import Recorder
-from orchestra.features.backups.api.service import BackupsService
 from orchestra.security.access.filters.gate import Gate
 from orchestra.store.kv.contract import Store
 from orchestra.store.kv.election import LeaderElection
@@ -19,6 +18,13 @@ from orchestra.store.replication.health import GroupContact
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
+    from orchestra.store.replication.member import Member
+    from orchestra.store.replication.network.grpc_transport import GrpcTransport
+
+# Serves etcd's API for a member while its block runs, and yields the address for other machines.
+ServeEtcd = Callable[["Member"], AbstractAsyncContextManager[str]]
+# Deletes further copies of the store on this master's disk, once an open cluster has been made secure.
+RemoveCopies = Callable[[], Awaitable[None]]
 
 
 class StoreBackend(Protocol):
@@ -38,6 +44,16 @@ class StoreBackend(Protocol):
     @property
     def members(self) -> Members | None:
         """Lists and changes the Raft group's members. None on etcd, where the masters form no group."""
+        ...
+
+    @property
+    def member(self) -> "Member | None":
+        """This master's member of the Raft group. None on etcd."""
+        ...
+
+    @property
+    def transport(self) -> "GrpcTransport | None":
+        """The member's connections to other masters. None on etcd, or without a port for them."""
         ...
 
     @property
@@ -82,27 +98,25 @@ class StoreBackend(Protocol):
         """
         ...
 
-    async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
+    async def start(
+        self,
+        supervisor: Supervisor,
+        api_address: str,
+        serve_etcd: ServeEtcd | None = None,
+        remove_copies: RemoveCopies | None = None,
+    ) -> None:
         """Starts background tasks, and enters the leader election.
 
-        `api_address` is this master's own.
+        `api_address` is this master's own. Only the embedded store uses the two functions.
         """
         ...
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
-        """Starts tasks that only the leader runs. The supervisor stops them when the leadership ends.
-
-        One task takes scheduled backups, and uses `items` to read the data outside the store: the built-in
-        registry's images, and PersistentVolumes on the nodes' disks.
-        """
+    def lead(self, supervisor: Supervisor, recorder: Recorder) -> None:
+        """Starts tasks that only the leader runs. The supervisor stops them when the leadership ends."""
         ...
 
     def add_metrics(self, metrics: "Metrics") -> None:
         """Adds the metrics of the backend to a Prometheus scrape."""
-        ...
-
-    async def etcd_metrics(self) -> "Metrics":
-        """Returns the metrics of this master's member of the store, under etcd's names."""
         ...
 
     async def failed(self) -> None:

@@ -9,9 +9,8 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
-from orchestra.aio.actor import Factory, OnDemand
 from orchestra.aio.backoff import Backoff
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.encoding import UnreadableObject
@@ -29,17 +28,12 @@ from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
 from orchestra.control.scheduling.scheduler import Scheduler
-from orchestra.features.ingress.control.demand import EdgeDemand
-from orchestra.features.volume_copies.copy_streams import run_with_claims_limit
 from orchestra.informers import Informers
 from orchestra.informers.change_detection import NO_PART
 from orchestra.objects.kinds import EVENT, NODE, POD, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import NO_TERM, LeaderTerm
-
-if TYPE_CHECKING:
-    from orchestra.features.ingress.control.context import Edge
 
 log = get_logger("control-plane")
 
@@ -101,9 +95,6 @@ class ControlPlane:
             settings,
             api_endpoints,
             authority,
-            run_commands=None
-            if api_endpoints is None
-            else lambda commands: run_with_claims_limit(self.hub, objects, commands),
             why_unplaced=self.scheduler.why_unplaced,
             home=self.scheduler.home,
         )
@@ -133,22 +124,11 @@ class ControlPlane:
         )
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
         self.scheduler.home.has_all_routes = self.hub.routes.completed.is_set
-        self.edge_demand = EdgeDemand(self.controllers.context, self.hub.routes)
-        self.edge: OnDemand[Edge] = OnDemand(self._load_edge)
-        # Returns a text that identifies the provider with which browsers sign in, or "".
-        self.sign_in_provider: Callable[[], Awaitable[str]] = lambda: asyncio.sleep(0, "")
         # Set when the queues hold too many keys of deleted objects. A new control plane starts without them.
         self.needs_replacement = asyncio.Event()
         # Set when this control plane's term has begun, and its controllers have been started.
         self.is_leading = asyncio.Event()
         self._deletions = 0
-
-    def _load_edge(self) -> "Factory[Edge]":
-        from orchestra.features.ingress.control.context import Edge
-
-        return lambda: Edge(
-            self.controllers.context, self.hub.routes, self.sign_in_provider, self.scheduler.home
-        )
 
     def subscribe(self) -> None:
         """Prepares for standby. Call it once all controllers are declared, and before the informers run."""

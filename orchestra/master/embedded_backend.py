@@ -1,26 +1,19 @@
-"""Runs the embedded store, where each master is a member of one Raft group.
-
-The backend wraps the Raft `Member`, its gRPC transport to the other masters, the optional etcd-compatible
-API, and scheduled backups.
-"""
+"""Runs the embedded store, where each master is a member of one Raft group."""
 
 import asyncio
+from contextlib import AsyncExitStack
 from functools import partial
 from typing import TYPE_CHECKING
 
-from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.services import path_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.members import Members, hex_id
-from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.recorder import Recorder
-from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.system.portability import sync_directory
-from orchestra.features.backups.api.service import BackupsService
-from orchestra.features.backups.control.settings import BackupSettings
+from orchestra.master.backend import RemoveCopies, ServeEtcd
 from orchestra.master.membership.bootstrap import has_run, make_data_dir, prepare_bootstrap
 from orchestra.master.membership.health import MemberHealth
 from orchestra.master.membership.hello import HelloResponder
@@ -31,11 +24,9 @@ from orchestra.pb import raft_v1_pb2, trust_v1_pb2
 from orchestra.security.access.calls import requires_right
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.guard import PortGuard
-from orchestra.security.access.keyring.store_layout import BACKUP_SETTING
 from orchestra.security.auth.node_authorizer import CONNECT_PEER
 from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.kv.election import LeaderElection
-from orchestra.store.mvcc.model import Range
 from orchestra.store.mvcc.store_format import STORE_FORMAT
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MembershipRefused
@@ -43,22 +34,14 @@ from orchestra.store.replication.network.hello import AskHello, ask_hello
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
-    from orchestra.features.backups.control.enabling.runner import EnabledBackups
-    from orchestra.features.backups.control.local_snapshots import LocalSnapshots
-    from orchestra.features.backups.control.scheduled import ScheduledBackups
-    from orchestra.features.etcd_api.server import EtcdServer
     from orchestra.store.replication.network.grpc_transport import GrpcTransport
 
 log = get_logger("master")
 
 _LEADERSHIP_TRANSFER_TIMEOUT_SECONDS = 1.0
-_ETCD_API_STOP_GRACE_SECONDS = 0.5
 # An empty file in the data directory. It exists from the first step of `orchestra cluster secure` until
 # Raft's log and snapshots hold no unencrypted Secrets, so that a master that restarts finishes the cleanup.
 _UNENCRYPTED_FILES_MARKER = "plain-secrets-remain"
-_LOCAL_SNAPSHOTS = "local-snapshots"
-# The first local snapshot waits this long, so that it does not slow the start.
-_LOCAL_SNAPSHOTS_DELAY_SECONDS = 60
 # The authorization rules for calls from other masters: every method needs the right to connect as a peer.
 _PEER_RULES = {
     path_of(method): requires_right(CONNECT_PEER)
@@ -67,7 +50,7 @@ _PEER_RULES = {
 
 
 class EmbeddedBackend:
-    """A StoreBackend on a Raft member, with its transport to the other masters and the etcd API."""
+    """A StoreBackend on a Raft member, with its transport to the other masters."""
 
     def __init__(
         self,
@@ -81,12 +64,12 @@ class EmbeddedBackend:
         self._gate = gate
         self._started_insecure = gate is not None and not gate.keys.is_secure
         self._settings = settings
-        self._member = member
+        self.member = member
         self._ask_hello = ask_hello
         self.contact = member.contact
         self._own_member = OwnMember(settings, member, ask_hello)
-        self._transport = transport
-        self._etcd: EtcdServer | None = None
+        self.transport = transport
+        self._etcd = AsyncExitStack()
         self._health = MemberHealth(member, ask_hello, transport.refusals if transport else dict)
         self.members: Members | None = Members(
             member,
@@ -95,45 +78,10 @@ class EmbeddedBackend:
             connected=transport.connected if transport else None,
             tls=gate.keys.dial_tls if gate else None,
         )
-        self._snapshots: LocalSnapshots | None = None
-        # Without --backup-to, it is None until this master leads a cluster that has a stored setting.
-        self._backups: ScheduledBackups | EnabledBackups | None = None
-        if settings.backups is not None:
-            self._backups = self._scheduled_backups(settings.backups)
-
-    def _scheduled_backups(self, settings: BackupSettings) -> "ScheduledBackups":
-        from orchestra.features.backups.control.scheduled import ScheduledBackups
-
-        data_dir = self._settings.data_dir
-        return ScheduledBackups(
-            settings, self._member, self.gate.keys, data_dir, SystemClock(), self._local_api_address
-        )
-
-    async def _take_backups(self, recorder: Recorder, items: BackupsService | None) -> None:
-        if self._backups is None:
-            with self.store.watch(BACKUP_SETTING) as watch:
-                while not (await self.store.range(Range(BACKUP_SETTING, serializable=True))).kvs:
-                    await anext(watch)
-            await import_in_thread("orchestra.features.backups.control.enabling.runner")
-            from orchestra.features.backups.control.enabling.runner import EnabledBackups
-
-            self._backups = EnabledBackups(self._member, self.gate.keys, self._scheduled_backups)
-        if items is not None:
-            await import_in_thread("orchestra.features.backups.control.coverage.service")
-            from orchestra.features.backups.control.coverage.service import mark_newly_covered
-
-            await mark_newly_covered(self.store, items)
-        await self._backups.run(recorder, items)
-
-    def _local_api_address(self) -> str:
-        listen = self._settings.listen
-        # With the port 0 the system has chosen a port, which the published address has.
-        address = self._member.api_address if listen.endswith(":0") else listen
-        return self._settings.local_api_address(int(address.rpartition(":")[2]))
 
     @property
     def store(self) -> Store:
-        return self._member.store
+        return self.member.store
 
     @property
     def gate(self) -> Gate:
@@ -143,38 +91,38 @@ class EmbeddedBackend:
     @property
     def election(self) -> LeaderElection:
         """The election of the leader, which follows Raft's election."""
-        return self._member.election
+        return self.member.election
 
     @property
     def disk_bytes_written(self) -> int:
-        return self._member.disk_bytes_written
+        return self.member.disk_bytes_written
 
     def cluster_id(self) -> str:
-        return self._member.cluster_id
+        return self.member.cluster_id
 
     def addresses(self) -> tuple[str, ...]:
         """Returns the API addresses of all members that have one."""
-        return tuple(info.api_address for info in self._member.membership() if info.api_address)
+        return tuple(info.api_address for info in self.member.membership() if info.api_address)
 
     async def live_addresses(self) -> list[str]:
         """Returns the API addresses of the active members. A follower cannot tell, and returns all addresses.
 
         A member is active if it leads, or if the leader has recently heard from it and its disk works.
         """
-        active = self._member.active_member_ids()
+        active = self.member.active_member_ids()
         return [
             info.api_address
-            for info in self._member.membership()
+            for info in self.member.membership()
             if info.api_address and (active is None or info.id in active)
         ]
 
     def names(self) -> tuple[str, ...]:
         """Returns the names of all members that have one."""
-        return tuple(info.name for info in self._member.membership() if info.name)
+        return tuple(info.name for info in self.member.membership() if info.name)
 
     async def masters_not_ready(self) -> list[str]:
         """Asks each member, because one that was rolled back would not withdraw a stored answer."""
-        member = self._member
+        member = self.member
         others = [info for info in member.membership() if info.id != int(member.member_id, 16)]
         addresses = [address for info in others for address in info.peer_addresses]
         answers = await self._ask_hello(addresses, cluster=member.cluster_id)
@@ -193,48 +141,28 @@ class EmbeddedBackend:
         """Returns how many masters store the built-in registry's images: all members, even those down."""
         return len(self.names())
 
-    async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
+    async def start(
+        self,
+        supervisor: Supervisor,
+        api_address: str,
+        serve_etcd: ServeEtcd | None = None,
+        remove_copies: RemoveCopies | None = None,
+    ) -> None:
         """Serves etcd's API if that is enabled, and publishes this master's addresses."""
         settings = self._settings
         etcd_address = ""
         # Set this before the member can win an election, because the leader writes its address to the store.
-        self._member.api_address = api_address
-        if settings.etcd_listen:
-            await import_in_thread("orchestra.features.etcd_api.server")
-            from orchestra.features.etcd_api.server import EtcdServer
-
-            self._etcd = EtcdServer(
-                self._member,
-                progress_seconds=settings.progress_seconds,
-                access=(self.gate, objects),
-            )
-            etcd_port = await self._etcd.start(settings.etcd_listen)
-            etcd_address = settings.etcd_address(etcd_port)
+        self.member.api_address = api_address
+        if serve_etcd is not None:
+            etcd_address = await self._etcd.enter_async_context(serve_etcd(self.member))
         supervisor.start("addresses", lambda: self._own_member.publish(api_address, etcd_address))
         # A master that has joined a running cluster becomes a voter, unless it is set to remain a learner.
         if settings.join and not settings.learner:
             supervisor.start("promotion", self._own_member.promote)
         if self._gate is not None:
-            supervisor.start("old-files", self._replace_unencrypted_files)
-            supervisor.start("local-snapshots", self._keep_local_snapshots)
+            supervisor.start("old-files", partial(self._replace_unencrypted_files, remove_copies))
 
-    async def _local_snapshots(self) -> "LocalSnapshots":
-        await import_in_thread("orchestra.features.backups.control.local_snapshots")
-        from orchestra.features.backups.control.local_snapshots import LocalSnapshots
-
-        if self._snapshots is None:
-            folder = self._settings.data_dir / _LOCAL_SNAPSHOTS
-            self._snapshots = LocalSnapshots(folder, self._member, SystemClock())
-        return self._snapshots
-
-    async def _keep_local_snapshots(self) -> None:
-        await asyncio.sleep(_LOCAL_SNAPSHOTS_DELAY_SECONDS)
-        keys = self.gate.keys
-        # A snapshot from before the keyring's creation would be restored as an open cluster.
-        await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
-        await (await self._local_snapshots()).run()
-
-    async def _replace_unencrypted_files(self) -> None:
+    async def _replace_unencrypted_files(self, remove_copies: RemoveCopies | None) -> None:
         """Once an insecure cluster is made secure, removes the Raft files that hold unencrypted Secrets."""
         keys = self.gate.keys
         marker = self._settings.data_dir / _UNENCRYPTED_FILES_MARKER
@@ -249,21 +177,21 @@ class EmbeddedBackend:
         # `replace_files` takes new snapshots until Raft has deleted all its old snapshots and log files. A
         # snapshot needs a log that has grown since the last one, so it is given a way to make a dummy write.
         make_dummy_write = self.gate.credential_cache.bump_revision
-        await self._member.snapshots.replace_files(make_dummy_write)
-        await (await self._local_snapshots()).remove_all()
+        await self.member.snapshots.replace_files(make_dummy_write)
+        if remove_copies is not None:
+            await remove_copies()
         await asyncio.to_thread(marker.unlink)
         log.info("replaced the files that held Secrets in plain text")
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
-        """Starts the leader's tasks: it watches the other masters' health, and takes scheduled backups."""
+    def lead(self, supervisor: Supervisor, recorder: Recorder) -> None:
+        """Starts the leader's task that watches the other masters' health."""
         supervisor.start("masters", lambda: self._health.run(recorder))
-        supervisor.start("backups", partial(self._take_backups, recorder, items))
 
     def add_metrics(self, metrics: "Metrics") -> None:
-        """Adds the metrics of Raft and its disk, and those of scheduled backups if there are any."""
-        term = self._member.core.term
+        """Adds the metrics of Raft and its disk."""
+        term = self.member.core.term
         metrics.gauge("orchestra_raft_term", "Raft's term, which each election raises by one.", term)
-        latency = self._member.disk_latency
+        latency = self.member.disk_latency
         syncs = sum(latency.durations.counts)
         metrics.counter("orchestra_store_syncs_total", "Synced writes of the Raft log.", syncs)
         metrics.counter(
@@ -276,25 +204,18 @@ class EmbeddedBackend:
             "Writes of the Raft log that took a second or more.",
             latency.slow_writes,
         )
-        if self._backups is not None:
-            self._backups.add_metrics(metrics)
-
-    async def etcd_metrics(self) -> "Metrics":
-        from orchestra.features.component_metrics.store_metrics import store_metrics
-
-        return store_metrics(self._member, self._transport)
 
     async def failed(self) -> None:
         """Waits until the member fails or is removed from the cluster, and raises the reason."""
-        await first_of(self._member.failed(), self._own_member.watch_removal())
+        await first_of(self.member.failed(), self._own_member.watch_removal())
 
     def set_cold(self, cold: bool) -> None:
         """A cold member waits longer than the others to start an election."""
-        self._member.set_cold(cold)
+        self.member.set_cold(cold)
 
     async def transfer_leadership(self) -> None:
         """Hands leadership to another voter before a stop, if this master leads. A failure is logged."""
-        member = self._member
+        member = self.member
         voters = [info for info in member.membership() if info.is_voter]
         if member.leader != int(member.member_id, 16) or len(voters) < 2:
             return
@@ -306,11 +227,10 @@ class EmbeddedBackend:
 
     async def close(self) -> None:
         """Stops serving etcd's API, and closes the member and its connections to the other masters."""
-        if self._etcd is not None:
-            await self._etcd.stop(_ETCD_API_STOP_GRACE_SECONDS)
-        await self._member.close()
-        if self._transport is not None:
-            await self._transport.close()
+        await self._etcd.aclose()
+        await self.member.close()
+        if self.transport is not None:
+            await self.transport.close()
 
 
 async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:

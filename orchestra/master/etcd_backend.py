@@ -13,12 +13,11 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.api.grpc.members import Members
-from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.guarded_store import as_api_errors
 from orchestra.apiserver.recorder import Recorder
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.features.backups.api.service import BackupsService
+from orchestra.master.backend import RemoveCopies, ServeEtcd
 from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
@@ -46,6 +45,8 @@ class EtcdBackend:
     """A StoreBackend on an external etcd. `stack` owns the connection to etcd and the election."""
 
     members: Members | None = None
+    member = None
+    transport = None
     # etcd writes the store's data, not the master.
     disk_bytes_written = 0
 
@@ -133,7 +134,13 @@ class EtcdBackend:
             except StoreUnavailable as error:
                 log.debug("cannot end the term of a master that is too old", why=error)
 
-    async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
+    async def start(
+        self,
+        supervisor: Supervisor,
+        api_address: str,
+        serve_etcd: ServeEtcd | None = None,
+        remove_copies: RemoveCopies | None = None,
+    ) -> None:
         """Announces this master's API address in etcd, and makes it a candidate in the election."""
         supervisor.start("presence", lambda: self._presence.keep(api_address))
         supervisor.start("masters", self._presence.follow)
@@ -142,18 +149,12 @@ class EtcdBackend:
         supervisor.adopt(self._store.supervisor)
         supervisor.adopt(self._election.supervisor)
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
+    def lead(self, supervisor: Supervisor, recorder: Recorder) -> None:
         """Starts the leader's task that compacts etcd's history, which etcd by default never does."""
         supervisor.start("compactor", EtcdCompactor(self._store).run)
 
     def add_metrics(self, metrics: "Metrics") -> None:
         """Adds nothing: etcd serves its own metrics."""
-
-    async def etcd_metrics(self) -> "Metrics":
-        """Returns no metrics: etcd serves its own."""
-        from orchestra.aio.prometheus import Metrics
-
-        return Metrics()
 
     async def failed(self) -> None:
         """Waits for a permanent failure of the store. It never returns, because etcd may always recover."""

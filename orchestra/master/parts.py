@@ -9,11 +9,13 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.api.grpc.server import GrpcApi
 from orchestra.apiserver import ObjectStore
 from orchestra.base.live_settings import LiveSettings
+from orchestra.features.backups.setup import MasterBackups
 from orchestra.features.diagnosis.control.history.changes import ChangeRecorder
 from orchestra.features.registry.api.service import RegistryService
 from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.planned_stop import PlannedStop
+from orchestra.master.services import FeatureServices
 from orchestra.master.settings import MasterSettings
 from orchestra.master.web import HttpDispatcher
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
@@ -34,6 +36,8 @@ class MasterParts:
     web: HttpDispatcher
     # The gRPC server on the API port.
     server: GrpcApi
+    services: FeatureServices
+    backups: MasterBackups
     # The layer below `objects` that encrypts Secrets at rest.
     secrets: EncryptedStore
     changes: ChangeRecorder

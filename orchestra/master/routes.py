@@ -1,12 +1,10 @@
 """Assembles a master's REST API from its routes, when the first REST request arrives."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.web import HttpResponse
-from orchestra.api.grpc.server import GrpcApi
 from orchestra.api.rest.aggregation.services import Aggregator
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.discovery import add_discovery
@@ -21,30 +19,30 @@ from orchestra.api.rest.server import RestApi
 from orchestra.api.rest.tokens import add_tokens
 from orchestra.apiserver import ObjectStore
 from orchestra.features.backups.api.rest import add_backups
+from orchestra.features.compose.api.rest import add_compose
 from orchestra.features.diagnosis.api.rest import add_insight
-from orchestra.features.sign_in.api.rest import public_settings
+from orchestra.features.maintenance.api import add_drains
+from orchestra.features.sign_in.api.rest import add_sign_in
+from orchestra.master.services import FeatureServices
 from orchestra.security.access.filters.gate import Gate
-
-if TYPE_CHECKING:
-    from orchestra.features.compose.api.pasting.handler import ComposePlanner
-    from orchestra.features.compose.api.pasting.images import ImageReader
 
 
 def rest_api(
     objects: ObjectStore,
-    server: GrpcApi,
+    services: FeatureServices,
     gate: Gate | None,
     contact_problem: Callable[[], str] = str,
     flags: Callable[[], dict[str, str]] = dict,
 ) -> RestApi:
     """Returns the REST API with all its routes.
 
-    server: the master's gRPC API, whose services, such as the streams to pods, the REST API uses too.
+    services: the master's gRPC services, such as the streams to pods, which the REST API uses too.
     gate: if it is None, every request is allowed.
     contact_problem: returns why this master has lost contact with the other masters, or "" if it has not. The
     default, `str`, always returns "".
     flags: returns the master's flags, for /flagz.
     """
+    server = services.server
     # `open_watches` limits the master's REST and gRPC watches together.
     routes = Routes(objects, server.objects.open_watches, Aggregator(objects, server.outbound))
     api = RestApi(routes, gate, contact_problem)
@@ -63,13 +61,13 @@ def rest_api(
     if gate is not None:
         add_reviews(routes, gate)
         add_tokens(routes, objects, gate)
-        _add_sign_in(routes, gate)
+        add_sign_in(routes, gate)
     add_pod_streams(routes, objects, server.pod_streams)
     add_monitoring(routes, objects, server.usage, server.pod_streams)
-    add_insight(routes, server.insight, server.sites)
-    _add_compose(routes, objects, server)
-    _add_drains(routes, server)
-    add_backups(routes, server)
+    add_insight(routes, services.insight, services.sites)
+    add_compose(routes, objects, server)
+    add_drains(routes, services.drains)
+    add_backups(routes, services.backups)
     return api
 
 
@@ -89,50 +87,3 @@ def _add_zpages(routes: Routes, flags: Callable[[], dict[str, str]]) -> None:
 
     routes.add_non_resource("/flagz", answer)
     routes.add_non_resource("/statusz", answer)
-
-
-def _add_sign_in(routes: Routes, gate: Gate) -> None:
-    """Adds the public settings of the OpenID Connect provider."""
-
-    async def answer(call: RestCall) -> HttpResponse:
-        return await public_settings(gate)
-
-    routes.add_non_resource("/openid/v1/sign-in", answer, is_public=True)
-
-
-def _add_compose(routes: Routes, objects: ObjectStore, server: GrpcApi) -> None:
-    """Adds the paths for the dashboard's pasted Compose files. Their code is loaded at first use."""
-    planner: ComposePlanner | None = None
-    reader: ImageReader | None = None
-
-    async def plan(call: RestCall) -> HttpResponse:
-        nonlocal planner
-        await import_in_thread("orchestra.features.compose.api.pasting.handler")
-        from orchestra.features.compose.api.pasting.handler import ComposePlanner
-
-        if planner is None:
-            planner = ComposePlanner(objects)
-        return await planner.answer(call)
-
-    async def image(call: RestCall) -> HttpResponse:
-        nonlocal reader
-        await import_in_thread("orchestra.features.compose.api.pasting.images")
-        from orchestra.features.compose.api.pasting.images import ImageReader
-
-        if reader is None:
-            reader = ImageReader(objects, server.images)
-        return await reader.answer(call)
-
-    routes.add_non_resource("/compose/v1/plan", plan, checks_rights=True, is_posted=True)
-    # A pull can take longer than the deadline of an ordinary request.
-    routes.add_non_resource("/compose/v1/image", image, checks_rights=True, is_posted=True, is_stream=True)
-
-
-def _add_drains(routes: Routes, server: GrpcApi) -> None:
-    """Adds the gRPC method Drains.Step as JSON, for the dashboard."""
-
-    async def step(call: RestCall) -> HttpResponse:
-        progress = await server.drains.step_as_json(await call.read_body())
-        return HttpResponse(200, (("content-type", "application/json"),), progress)
-
-    routes.add_non_resource("/drains/v1/step", step, checks_rights=True, is_posted=True)

@@ -33,21 +33,28 @@ from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.features.backups.setup import MasterBackups
+from orchestra.features.compose.control.setup import add_docker_socket
+from orchestra.features.diagnosis.control.history.changes import ChangeRecorder
 from orchestra.features.registry.api.disk import FOLDER
 from orchestra.features.registry.api.service import RegistryService
 from orchestra.features.sign_in.api.loader import SignInLoader
+from orchestra.features.vpn.api import VPN, VpnService
 from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import connect_gate
+from orchestra.master.services import FeatureServices
 from orchestra.master.settings import MasterSettings, host_of
 from orchestra.master.store_format import StoreMigrator, refuse_newer_format
 from orchestra.master.tree.server import start_access_actors, start_api_actors, start_member_actors
 from orchestra.master.web import HttpDispatcher
+from orchestra.objects.kinds import SECRET
 from orchestra.objects.pattern_worker_hook import PatternAnswer, PatternWorker
 from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import identity_v1_pb2 as identity
+from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.filters.guard import PortGuard
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.local import LocalStore
@@ -202,7 +209,10 @@ async def _assemble(
     async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
         parts = MasterParts(backend, live, supervisor)
         started_seconds = clock.wall_ns() // NS_PER_SECOND
-        objects, secrets, changes = await connect_gate(backend, settings, clock)
+        secrets = EncryptedStore(backend.store, backend.gate.keys)
+        # The lambda selects the kinds whose field values must be kept out of the dashboard's history.
+        parts.changes = ChangeRecorder(clock, lambda kind: kind is SECRET or secrets.encrypts(kind))
+        objects = await connect_gate(backend, settings, clock, secrets, parts.changes)
         objects.guarded_store.barrier = WriteBarrier("this master has not read or migrated the store yet")
         election = backend.election
         gate = backend.gate
@@ -219,8 +229,8 @@ async def _assemble(
             cluster_id=backend.cluster_id,
         )
         registry = _open_registry(backend, settings, stack)
-        web = HttpDispatcher(backend, objects, registry, server=lambda: server, flags=live.flags)
-        server: GrpcApi = GrpcApi(
+        web = HttpDispatcher(backend, objects, registry, services=lambda: parts.services, flags=live.flags)
+        server = GrpcApi(
             objects,
             info,
             leader=lambda: election.leader,
@@ -230,8 +240,10 @@ async def _assemble(
             guard=FailoverGuard(PortGuard(gate, rules_for(objects.kinds)), backend.contact),
             tls=gate.keys.dial_tls,  # The TLS settings for calls to other masters.
             web=web.answer,
-            registry=registry,
         )
+        parts.services = FeatureServices(server, registry)
+        parts.backups = MasterBackups(parts.services.backups, backend, live, lambda: parts.port)
+        parts.metrics_sources.append(parts.backups.add_metrics)
         server.outbound.front_proxy = gate.keys.front_proxy_client
         # The OpenID Connect providers follow the settings, and are called with the same HTTPS client.
         gate.sign_in.transport = server.outbound
@@ -251,9 +263,8 @@ async def _assemble(
 
         server.add(services["SignIn"], SignInLoader(gate, addresses))
         server.add(services["Access"], AccessService(gate, objects, secrets, addresses, backend.members))
-        server.add_vpn(gate)
-        server.add_docker_socket(gate)
-        parts.changes = changes
+        server.add(VPN, VpnService(gate, objects, lambda: server.hub, server.forwarding))
+        add_docker_socket(server, gate)
         parts.planned_stop = PlannedStop(settings.data_dir, settings.name, election)
         parts.objects = objects
         parts.network = network

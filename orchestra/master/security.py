@@ -14,16 +14,15 @@ from functools import partial
 from orchestra.aio.rpc.contract import LocalAccess
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.admission import controller_plugins
+from orchestra.apiserver.admission.contract import Plugin
 from orchestra.apiserver.bundled import bundled_definitions
 from orchestra.base.addresses import LOCAL_API_HOST, is_loopback
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
 from orchestra.base.system.local_sockets import machine_addresses
-from orchestra.features.diagnosis.control.history.changes import ChangeRecorder
 from orchestra.master.backend import StoreBackend
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
-from orchestra.objects.kinds import SECRET
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.admission.plugins import caller_plugins, calling_author
@@ -105,21 +104,19 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
 
 
 async def connect_gate(
-    backend: StoreBackend, settings: MasterSettings, clock: Clock
-) -> tuple[ObjectStore, EncryptedStore, ChangeRecorder]:
-    """Connects the gate to the store.
-
-    Returns the object store of the APIs, the encrypting store below it, and the admission plugin that records
-    writes for the dashboard's history.
+    backend: StoreBackend,
+    settings: MasterSettings,
+    clock: Clock,
+    encrypted_store: EncryptedStore,
+    *last_plugins: Plugin,
+) -> ObjectStore:
+    """Connects the gate to the store, and returns the object store of the APIs.
 
     Raises: OrchestraError.
     """
     gate = backend.gate
     keys = backend.gate.keys
-    encrypted_store = EncryptedStore(backend.store, keys)
-    # The lambda selects the kinds whose field values must be kept out of the history.
-    changes = ChangeRecorder(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
-    plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store), changes)
+    plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store), *last_plugins)
     objects = ObjectStore(
         encrypted_store,
         clock=clock,
@@ -149,4 +146,4 @@ async def connect_gate(
         log.warning("--insecure is only for a new cluster: this one stays secure")
     if keys.path is None and keys.is_secure:
         log.info("this master has no --key-file: a cluster that begins so keeps its keys in etcd")
-    return objects, encrypted_store, changes
+    return objects

@@ -5,10 +5,10 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpHandler, HttpRequest, HttpResponse
-from orchestra.api.grpc.server import GrpcApi
 from orchestra.apiserver import ObjectStore
 from orchestra.features.registry.api.service import RegistryService
 from orchestra.master.backend import StoreBackend
+from orchestra.master.services import FeatureServices
 
 if TYPE_CHECKING:
     from orchestra.api.rest.server import RestApi
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 class HttpDispatcher:
     """Dispatches HTTP requests by path. The REST API and the dashboard are imported at their first request.
 
-    `server` is a function because the API server is created after this object.
+    `services` is a function because they are created after this object.
     """
 
     def __init__(
@@ -25,13 +25,13 @@ class HttpDispatcher:
         backend: StoreBackend,
         objects: ObjectStore,
         registry: RegistryService,
-        server: Callable[[], GrpcApi],
+        services: Callable[[], FeatureServices],
         flags: Callable[[], dict[str, str]],
     ) -> None:
         self._backend = backend
         self._objects = objects
         self._registry = registry
-        self._server = server
+        self._services = services
         self._flags = flags
         self._rest: RestApi | None = None
         self._dashboard: HttpHandler | None = None
@@ -77,7 +77,7 @@ class HttpDispatcher:
         # A concurrent request may have set `_rest` during the import.
         if self._rest is None:
             self._rest = rest_api(
-                self._objects, self._server(), self._backend.gate, lambda: contact.problem, self._flags
+                self._objects, self._services(), self._backend.gate, lambda: contact.problem, self._flags
             )
             # End the watches when this master is cut off, so that their clients reconnect to another master.
             contact.on_loss.append(self._rest.end_watches)

@@ -21,6 +21,8 @@ from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.features.maintenance.control.drains import Drainer
 from orchestra.features.volume_copies.control.inputs import VolumeObserver
 from orchestra.informers import Informers
+from orchestra.master.services import FeatureServices
+from orchestra.master.tree.control_plane import add_feeds
 from orchestra.objects.custom import CustomDefinition
 from orchestra.objects.pods.fencing import LEASE_MS
 from tests.memory_store import MemoryStore
@@ -67,7 +69,10 @@ async def serving(
     server = GrpcApi(
         objects, MasterInfo("m1"), keepalive=keepalive, node_ping_timeout_ms=node_ping_timeout_ms
     )
-    server.serve_agents(AgentHub(objects, informers, liveness, recorder, master="m1", lease_ms=lease_ms))
+    services = FeatureServices(server)
+    hub = AgentHub(objects, informers, liveness, recorder, master="m1", lease_ms=lease_ms)
+    add_feeds(hub)
+    server.serve_agents(hub)
     port = await server.start(f"127.0.0.1:{port}")
     tasks = [asyncio.create_task(informers.run()), asyncio.create_task(recorder.run())]
 
@@ -78,7 +83,7 @@ async def serving(
         )
         return Drainer(context, VolumeObserver(context, why_unplaced), why_unplaced)
 
-    tasks.append(asyncio.create_task(server.drains.lead(drainer)))
+    tasks.append(asyncio.create_task(services.drains.lead(drainer)))
     try:
         async with Client(f"127.0.0.1:{port}", deadline_seconds=DEADLINE_SECONDS) as client:
             yield Master(store, objects, informers, liveness, recorder, server, port, client)

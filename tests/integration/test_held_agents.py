@@ -175,7 +175,7 @@ async def test_an_agent_leaves_a_holder_that_does_not_reach_the_leader(
     async with masters() as every:
         one, two, _ = every
         one.lead(every)
-        two.server._forwarding._leader = lambda: Leader("m1", "127.0.0.1:1")
+        two.server.forwarding._leader = lambda: Leader("m1", "127.0.0.1:1")
         async with running(Node(two.address, one.address)):
             await connected(one)
 
@@ -188,7 +188,7 @@ async def test_an_agent_waits_at_an_elected_master_that_fills_its_caches(
         one = every[0]
         one.contest.set(Leader(one.name, one.address))
         async with running(node := Node(one.address)):
-            await until(lambda: one.server._agents._watch.waiting)
+            await until(lambda: one.server.agents._watch.waiting)
             await asyncio.sleep(1)
             one.lead(every)
             await connected(one)
@@ -208,7 +208,6 @@ async def test_new_agents_spread_over_the_masters() -> None:
         async with running(*agents):
             await until(lambda: one.liveness.connected_count() == len(agents))
             assert {each.session.masters[0] for each in agents} == {each.address for each in every}
-            assert (
-                two.server._agents.relayed_session_count + three.server._agents.relayed_session_count
-                < len(agents)
+            assert two.server.agents.relayed_session_count + three.server.agents.relayed_session_count < len(
+                agents
             )

@@ -24,6 +24,8 @@ from orchestra.client import Client
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.informers import Informers
+from orchestra.master.services import FeatureServices
+from orchestra.master.tree.control_plane import add_feeds
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
@@ -63,6 +65,7 @@ class Master:
         self.server = GrpcApi(
             objects, MasterInfo(name), leader=lambda: contest.leader, leader_changed=contest.changed
         )
+        FeatureServices(self.server)
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
@@ -81,7 +84,7 @@ class Master:
         informers, self.liveness = Informers(self.objects), Liveness()
         recorder = EventRecorder(self.objects, "agent")
         self._tasks = [asyncio.create_task(informers.run()), asyncio.create_task(recorder.run())]
-        return AgentHub(
+        hub = AgentHub(
             self.objects,
             informers,
             self.liveness,
@@ -89,6 +92,8 @@ class Master:
             master=self.name,
             masters=lambda: [master.address for master in masters],
         )
+        add_feeds(hub)
+        return hub
 
     def _serve(self, hub: AgentHub) -> None:
         self.server.serve_agents(hub)
@@ -168,7 +173,7 @@ def held_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("held_for_long")
 async def test_an_agent_waits_during_an_election_and_is_accepted_after_it() -> None:
     async with masters() as (one, two, three), agent_of(two.address):
-        await until(lambda: len(two.server._agents._watch.waiting), lambda found: found == 1)
+        await until(lambda: len(two.server.agents._watch.waiting), lambda found: found == 1)
         two.lead([one, two, three])
         await connected(two)
 
@@ -254,7 +259,7 @@ async def test_each_method_for_the_leader_is_an_rpc_of_its_service_and_is_forwar
             call = method(request, None)
             with pytest.raises(Unavailable, match="the leading master cannot be reached"):
                 await (anext(call) if rpc.server_streaming else call)
-        assert not one.server._forwarding._calls
+        assert not one.server.forwarding._calls
 
 
 async def no_requests() -> AsyncIterator[bytes]:
@@ -266,7 +271,7 @@ async def test_a_call_is_forwarded_only_once() -> None:
     async with masters(2) as (one, two):
         # Each takes the other for the leader.
         one.contest.set(Leader("m2", two.address))
-        two.server._forwarding._leader = lambda: Leader("m1", one.address)
+        two.server.forwarding._leader = lambda: Leader("m1", one.address)
         async with Client(one.address, retry_seconds=0.05) as client:
             with pytest.raises(Unavailable, match="but 'm1' forwarded the call"):
                 await client.status()
@@ -351,7 +356,7 @@ async def test_a_channel_to_a_former_leader_closes_with_its_last_call() -> None:
     ):
         one, two, _ = every
         one.contest.set(Leader("m9", address))
-        forwarding = one.server._forwarding
+        forwarding = one.server.forwarding
         call = stub(channel, LOGS).Read(api.LogRequest(pod="web"))
         await call.read()
         two.lead(every)

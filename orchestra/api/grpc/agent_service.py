@@ -42,7 +42,6 @@ from orchestra.store.kv.election import Leader
 
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
-    from orchestra.features.compose.api.docker_socket.queries import ContainerQueries
 
 log = get_logger("agents")
 
@@ -57,6 +56,8 @@ RETRY_MS: Final = 100
 _RETRY_MS_PER_AGENT: Final = 20
 _RETRY_MS_MAX: Final = 10_000
 _AGENTS: Final = agent.DESCRIPTOR.services_by_name["Agents"]
+
+AnswerQuery = Callable[["AgentHub", agent.ContainerQuery], AsyncGenerator[agent.ContainerAnswer, None]]
 
 
 class AgentsService(LeaderService["AgentHub"]):
@@ -88,7 +89,7 @@ class AgentsService(LeaderService["AgentHub"]):
         # The tasks of the streaming calls that must end when this master gains or loses the leadership.
         self._calls: set[asyncio.Task[Any]] = set()
         # Loads the code that answers `QueryContainers`. It is None on a server without access control.
-        self.container_queries: Callable[[], Awaitable[ContainerQueries]] | None = None
+        self.container_queries: Callable[[], Awaitable[AnswerQuery]] | None = None
 
     @property
     def hub(self) -> "AgentHub | None":
@@ -209,7 +210,7 @@ class AgentsService(LeaderService["AgentHub"]):
         elif self.container_queries is None:
             raise NotSupported("this server has no access control, so it does not serve Docker's socket")
         else:
-            answers = (await self.container_queries()).answer(hub, request)
+            answers = (await self.container_queries())(hub, request)
         with TrackedCall(self._calls):
             async with aclosing(answers):
                 async for answer in answers:

@@ -8,10 +8,9 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from orchestra import __version__
-from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.supervisor import ActorStatus
 from orchestra.api.grpc.actor_trees import ActorTrees
@@ -58,6 +57,10 @@ class MasterInfo:
     cluster_id: Callable[[], str] = field(default=lambda: "")
 
 
+async def _not_supported() -> NoReturn:
+    raise NotSupported("this master does not serve this method")
+
+
 class ClusterService:
     """Implements the Cluster service. Only the leading master answers `Status`; the others forward that call.
 
@@ -79,6 +82,8 @@ class ClusterService:
         self._info = info
         self._leader = leader
         self._members = members
+        self.check_extensions: Callable[[], Awaitable[api.CheckExtensionsResponse]] = _not_supported
+        self.home_root: Callable[[], Awaitable[api.HomeRootResponse]] = _not_supported
         self.actor_trees = ActorTrees(
             info.name, info.actors, info.live_addresses, objects, agents, forwarding
         )
@@ -130,20 +135,11 @@ class ClusterService:
         self, request: api.CheckExtensionsRequest, context: Context
     ) -> api.CheckExtensionsResponse:
         """Probes the webhooks and APIServices, and returns those that do not work."""
-        await import_in_thread("orchestra.features.diagnosis.api.extension_checks")
-        from orchestra.features.diagnosis.api.extension_checks import ExtensionChecks
-
-        return api.CheckExtensionsResponse(faults=await ExtensionChecks(self._objects).faults())
+        return await self.check_extensions()
 
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
         """Returns the root certificate of Orchestra's own CA for Ingresses (the "home" CA)."""
-        await import_in_thread("orchestra.features.ingress.control.certificates.ca_secrets")
-        from orchestra.features.ingress.control.certificates.ca_secrets import home_authority
-
-        # `home_authority` creates the CA's Secret if it is missing. That is the master's own write, so it
-        # uses a store without the admission plugins that check the API caller.
-        internal_store = self._objects.guarded(guards=())
-        return api.HomeRootResponse(certificate=(await home_authority(internal_store)).root)
+        return await self.home_root()
 
     @property
     def _raft_members(self) -> Members:

@@ -98,7 +98,7 @@ def _accept_faults(parts: "MasterParts", *, with_parent: bool) -> None:
     if any(settings.data_dir.glob("faults/*")):
         injector.needed.set()
     parts.supervisor.start("faults", injector)
-    parts.server.faults.execute_here = execute
+    parts.services.faults.execute_here = execute
 
 
 COMMANDS = (

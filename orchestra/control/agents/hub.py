@@ -14,7 +14,7 @@ event loop, and keeps its own state only in memory.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -48,6 +48,7 @@ from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.control.agents.inbox import Inbox, clamp_wait_seconds
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
 from orchestra.control.agents.nodes.registration_queue import RegistrationQueue
+from orchestra.control.agents.nodes.site_placement import SitePlacement
 from orchestra.control.agents.opening import SessionOpener, stopping_error
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.reports.pods import WRITES_AT_ONCE
@@ -63,8 +64,6 @@ from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.framework.sites import Sites
 from orchestra.control.controllers.network.port_reports import ReportHandler
 from orchestra.control.controllers.network.service_use import ServiceUse
-from orchestra.features.mesh.control.assigner import SiteAssigner
-from orchestra.features.vpn.control.feed import VpnFeed
 from orchestra.informers import Informers
 from orchestra.informers.storage_capacity import CapacityTracker
 from orchestra.objects.kinds import NODE
@@ -144,35 +143,37 @@ class AgentHub:
             site_index,
             long_leases.is_witness,
         )
-        self._sessions = SessionTable(liveness, objects.clock)
+        self.sessions = SessionTable(liveness, objects.clock)
         self.service_use = service_use or ServiceUse()
         self.service_use.agent_outboxes = lambda: {
-            each.node: each.outbox for each in self._sessions if each.synced
+            each.node: each.outbox for each in self.sessions if each.synced
         }
-        self.reachability = MasterReachability(self._sessions, objects.rng)
+        self.reachability = MasterReachability(self.sessions, objects.rng)
         self.rounds = Rounds(objects.store, informers, lambda: self._drain_notifier.drains.last_withdrawal)
         self.service_use.delay_ms = self.rounds.delay_ms
         self._drain_notifier: DrainNotifier = DrainNotifier(
-            self._sessions, objects.clock, self.rounds.delay_ms
+            self.sessions, objects.clock, self.rounds.delay_ms
         )
         self._recorder = recorder
-        self._feed = ObjectFeed(informers, self._sessions, self.rounds, self._drain_notifier)
-        self.policies = self._feed.policies
+        self.feed = ObjectFeed(informers, self.sessions, self.rounds, self._drain_notifier)
+        self.policies = self.feed.policies
         self.tags = TagFeed(objects.store, self.rounds)
-        self.routes = RouteFeed(self._sessions)
-        self.vpn = VpnFeed(self._sessions, self._feed.policies.set_vpn)
-        self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions)
-        self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
-        self._csi = CsiFeed(objects, informers, self._sessions)
+        self.routes = RouteFeed(self.sessions)
+        # Each is called with a new session, before its initial snapshot is queued.
+        self.before_snapshot: list[Callable[[AgentSession], None]] = []
+        self._loads = LoadFeed(loads or PodLoads(objects.clock), self.sessions)
+        self.resources = ResourceFeed(informers, self.sessions, space or CapacityTracker())
+        self._csi = CsiFeed(objects, informers, self.sessions)
         pod_cidrs = PodCidrAllocator(objects, informers)
-        self.sites = SiteAssigner(objects, informers, self._sessions, self.rounds)
+        # It may be replaced before `follow`.
+        self.sites = SitePlacement()
         self._crash_detector = CrashDetector(liveness, eviction_grace_ms / 1000)
         self._site_health = SiteHealth(
-            objects=objects, nodes=self._nodes, liveness=liveness, sites=site_index, sessions=self._sessions,
+            objects=objects, nodes=self._nodes, liveness=liveness, sites=site_index, sessions=self.sessions,
             welcomes=self._welcomes, crash_detector=self._crash_detector, renew=self._renew_lease,
         )  # fmt: skip
         self._long_leases = LongLeaseGrants(
-            objects, self._nodes, self._sessions, site_index, long_leases, self._renew_lease
+            objects, self._nodes, self.sessions, site_index, long_leases, self._renew_lease
         )
         self.lease_extension = LeaseExtension(objects, liveness, lease_ms)
         self._leases = LeaseRenewer(
@@ -183,13 +184,13 @@ class AgentHub:
             self._long_leases.granted,
             objects.clock.monotonic_ns,
         )
-        self._receipts = Receipts(self._feed.pods, self._may_lack_pods)
+        self._receipts = Receipts(self.feed.pods, self._may_lack_pods)
         self._inbox = Inbox(
             clock=objects.clock, liveness=liveness, crash_detector=self._crash_detector,
-            welcomes=self._welcomes, leases=self._leases, receipts=self._receipts, feed=self._feed,
+            welcomes=self._welcomes, leases=self._leases, receipts=self._receipts, feed=self.feed,
             drain_notifier=self._drain_notifier, resources=self.resources, routes=self.routes,
             loads=self._loads, image_peers=self.image_peers, service_use=self.service_use, recorder=recorder,
-            nodes=self._nodes, published_ports=published_ports, csi=self._csi, sites=self.sites,
+            nodes=self._nodes, published_ports=published_ports, csi=self._csi, sites=lambda: self.sites,
             site_heartbeat=self._site_health.record_heartbeat, long_leases=self._long_leases,
         )  # fmt: skip
         # Limits the concurrent writes of pod statuses, for all sessions together.
@@ -199,12 +200,13 @@ class AgentHub:
         self.token_signer: Callable[[], PodTokenSigner] = lambda: no_token
         self._opener = SessionOpener(
             objects=objects, informers=informers, nodes=self._nodes, recorder=recorder, liveness=liveness,
-            sessions=self._sessions, registration_queue=self.registrations, welcomes=self._welcomes,
-            crash_detector=self._crash_detector, sites=self.sites, pod_cidrs=pod_cidrs,
+            sessions=self.sessions, registration_queue=self.registrations, welcomes=self._welcomes,
+            crash_detector=self._crash_detector, sites=lambda: self.sites, pod_cidrs=pod_cidrs,
             receipts=self._receipts, image_peers=self.image_peers, drain_notifier=self._drain_notifier,
-            rounds=self.rounds, feed=self._feed, resources=self.resources, csi=self._csi, vpn=self.vpn,
-            routes=self.routes, loads=self._loads, writes=self._writes, is_stopping=lambda: self._stopping,
-            restored_ns=lambda: self.restored_ns, supervisor=self.supervisor,
+            rounds=self.rounds, feed=self.feed, resources=self.resources, csi=self._csi, routes=self.routes,
+            before_snapshot=self.before_snapshot, loads=self._loads, writes=self._writes,
+            is_stopping=lambda: self._stopping, restored_ns=lambda: self.restored_ns,
+            supervisor=self.supervisor,
             token_signer=lambda: self.token_signer(),  # noqa: PLW0108 - the attribute is replaced later
         )  # fmt: skip
         self._unsubscribe: Callable[[], None] | None = None
@@ -213,7 +215,7 @@ class AgentHub:
     def follow(self) -> None:
         """Subscribes to the informers. A master calls this before it leads. Further calls do nothing."""
         if self._unsubscribe is None:
-            self._feed.start()
+            self.feed.start()
             self.resources.start()
             self._csi.start()
             self.sites.start()
@@ -225,14 +227,14 @@ class AgentHub:
         self.follow()
         # Called for its side effect: it tells `liveness` how much extra time agents need to reconnect.
         self._welcomes.pace()
-        self._feed.start_leading(self._recorder)
+        self.feed.start_leading(self._recorder)
 
     def stop(self) -> None:
         """Ends all sessions, without counting their nodes as lost."""
         self._stopping = True
         self._crash_detector.close()
         self.service_use.closed.set()
-        self._feed.stop()
+        self.feed.stop()
         self.resources.stop()
         self._csi.stop()
         self.sites.stop()
@@ -244,7 +246,7 @@ class AgentHub:
         self._site_health.stop()
         self._long_leases.stop()
         # In batches, so that a large cluster's sessions do not all end in one event loop iteration.
-        call_in_batches(self._sessions, lambda session: session.outbox.close(stopping_error()))
+        call_in_batches(self.sessions, lambda session: session.outbox.close(stopping_error()))
 
     def _node_count(self) -> int:
         """Returns the number of nodes, or of queued registrations if greater: their Nodes may not exist."""
@@ -260,18 +262,14 @@ class AgentHub:
         """How often agents report their nodes' usage."""
         return self._welcomes.pace().heartbeat_ms
 
-    def nodes_on_compose_networks(self, networks: Collection[str]) -> set[str]:
-        compose_pods = self._feed.compose_pods
-        return set() if compose_pods is None else compose_pods.nodes_on(networks)
-
     def usage(self, node: str) -> agent.Heartbeat | None:
         """Returns the last heartbeat of a node's session, which has the node's resource usage, or None."""
-        session = self._sessions.get(node)
+        session = self.sessions.get(node)
         return session.heartbeat if session is not None else None
 
     def session(self, node: str) -> AgentSession | None:
         """Returns the session of a node's agent, or None if there is none or it is closing."""
-        session = self._sessions.get(node)
+        session = self.sessions.get(node)
         return None if session is None or session.outbox.closed else session
 
     def is_awaiting_new_leader(self, node: str) -> bool:
@@ -353,7 +351,7 @@ class AgentHub:
         And for a while after a restore from a backup, agents do not start pods with PersistentVolumeClaims.
         """
         is_restored = bool(restore_updates(self.restored_ns, self.objects.clock.wall_ns()))
-        return is_restored or self._feed.policies.holds_pod_of(node)
+        return is_restored or self.feed.policies.holds_pod_of(node)
 
     async def _flush(self, session: AgentSession) -> None:
         """Waits until the last reports of an agent that closed its session are written."""
@@ -374,7 +372,7 @@ class AgentHub:
         node = session.node
         session.registration_slot.release()
         session.outbox.close(None)
-        self._sessions.remove(session)
+        self.sessions.remove(session)
         self.image_peers.forget(node)
         self.sites.session_closed(session)
         self.relays.fail_node(node)
@@ -414,7 +412,7 @@ class AgentHub:
         if new is not None or old is None:
             return
         name = old.metadata.name
-        session = self._sessions.get(name)
+        session = self.sessions.get(name)
         if session is not None:
             # The session ends on purpose, so the agent's absence must not be taken for a crash.
             self.liveness.mark_leaving(name)

@@ -22,6 +22,7 @@ from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.leases import LeaseRenewer
 from orchestra.control.agents.health.long_leases import LongLeaseGrants
+from orchestra.control.agents.nodes.site_placement import SitePlacement
 from orchestra.control.agents.reports.events import record_events
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.session import AgentSession
@@ -29,7 +30,6 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.network.port_reports import ReportHandler
 from orchestra.control.controllers.network.service_use import ServiceUse
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
-from orchestra.features.mesh.control.assigner import SiteAssigner
 from orchestra.informers import BY_NODE, Informer
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import agent_v1_pb2 as agent
@@ -69,7 +69,7 @@ class Inbox:
     published_ports: ReportHandler
     csi: CsiFeed
     # Receives the reports on how the nodes' machines are connected.
-    sites: SiteAssigner
+    sites: Callable[[], SitePlacement]
     # Receives the heartbeats of synced sessions, for a cluster of several sites.
     site_heartbeat: Callable[[str, agent.Heartbeat], None]
     long_leases: LongLeaseGrants
@@ -116,7 +116,7 @@ class Inbox:
         elif kind == "node_report":
             session.queue_node_report(message.node_report)
             if message.node_report.HasField("uplink"):
-                self.sites.record_report(session, message.node_report.uplink)
+                self.sites().record_report(session, message.node_report.uplink)
             if message.node_report.HasField("images"):
                 self.image_peers.record_report(node, message.node_report.images)
         elif kind == "volume_report":

@@ -5,7 +5,7 @@ then writes the Node object, and queues the initial snapshot.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -41,6 +41,7 @@ from orchestra.control.agents.nodes.registration import (
     write_node,
 )
 from orchestra.control.agents.nodes.registration_queue import RegistrationQueue, RegistrationSlot
+from orchestra.control.agents.nodes.site_placement import SitePlacement
 from orchestra.control.agents.reports.host_folders import FolderReportWriter
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.reports.node_clock import NodeClock
@@ -51,8 +52,6 @@ from orchestra.control.agents.restore_detection import restore_updates
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.liveness import Liveness
-from orchestra.features.mesh.control.assigner import SiteAssigner
-from orchestra.features.vpn.control.feed import VpnFeed
 from orchestra.informers import Informer, Informers
 from orchestra.objects.nodes.declared_features import (
     DECLARED_FEATURES,
@@ -83,7 +82,6 @@ class SessionOpener:
     supervisor: Supervisor
     welcomes: WelcomeSender
     crash_detector: CrashDetector
-    sites: SiteAssigner
     pod_cidrs: PodCidrAllocator
     receipts: Receipts
     image_peers: ImagePeers
@@ -93,12 +91,13 @@ class SessionOpener:
     feed: ObjectFeed
     resources: ResourceFeed
     csi: CsiFeed
-    vpn: VpnFeed
+    before_snapshot: Sequence[Callable[[AgentSession], None]]
     routes: RouteFeed
     loads: LoadFeed
     # Limits the concurrent writes of pod statuses, for all sessions together.
     writes: asyncio.Semaphore
     # These return the current values of the hub's attributes with the same names.
+    sites: Callable[[], SitePlacement]
     is_stopping: Callable[[], bool]
     restored_ns: Callable[[], int | None]
     token_signer: Callable[[], PodTokenSigner]
@@ -201,7 +200,7 @@ class SessionOpener:
         await self.nodes.wait_revision(self.objects.store.revision)
         await yield_if_due()
         ignored_labels = drop_restricted_labels(register) if session.has_certificate else {}
-        write_site = await self.sites.place(session, register)
+        write_site = await self.sites().place(session, register)
         if isinstance(write_site, str):
             return refused_message(register, write_site)
         if not is_node_up_to_date(self.nodes.get("", node), register, write_site):
@@ -228,7 +227,8 @@ class SessionOpener:
         keeps_pods = self.receipts.is_valid(register)
         self.resources.session_opened(session, register)
         self.csi.session_opened(session)
-        self.vpn.update_agent(session)
+        for prepare in self.before_snapshot:
+            prepare(session)
         routes = self.routes.snapshot(node)
         self.feed.policies.send_all(node)
         snapshot = self.feed.snapshot(node, keeps_pods=keeps_pods)

@@ -12,7 +12,7 @@ from orchestra.apiserver.recorder import Recorder
 from orchestra.base.clock import Clock
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.auth.certificates import Authority
-from orchestra.control.controllers.framework.contract import ControllerContext
+from orchestra.control.controllers.framework.contract import ControllerContext, WhyUnplaced
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.runner import Controller
@@ -23,8 +23,6 @@ from orchestra.control.controllers.network.service_use import ServiceUse
 from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
 from orchestra.control.controllers.node.lifecycle import NodeLifecycleReconciler
 from orchestra.control.home.tracker import Home
-from orchestra.features.volume_copies.control import volume_copies
-from orchestra.features.volume_copies.control.inputs import VolumeObserver, WhyUnplaced
 from orchestra.informers import Informers
 from orchestra.objects.findings.missing_data import GoodBackup, GoodBackups
 
@@ -38,10 +36,7 @@ async def _no_backups(namespace: str) -> Sequence[GoodBackup]:
 class ControllerGroup:
     """The controllers that the supervision tree declares. The caller runs the informers and the recorders.
 
-    Args:
-        run_commands: makes agents copy a volume's files.
-
-    If `api_endpoints`, `authority` or `run_commands` is None, the controllers that need it are left out.
+    If `api_endpoints` or `authority` is None, the controllers that need it are left out.
     """
 
     def __init__(
@@ -54,7 +49,6 @@ class ControllerGroup:
         settings: ControllerSettings | None = None,
         api_endpoints: ApiEndpoints | None = None,
         authority: Authority | None = None,
-        run_commands: volume_copies.RunCommands | None = None,
         why_unplaced: WhyUnplaced = lambda pods, node, present: "",
         home: Home | None = None,
     ) -> None:
@@ -70,10 +64,7 @@ class ControllerGroup:
         )
         self.api_endpoints = api_endpoints
         self.authority = authority
-        self.run_commands = run_commands
         self.why_unplaced = why_unplaced
-        # The observer of the volume copy controller, once that controller is declared.
-        self.volume_observer: VolumeObserver | None = None
         # The master sets it if it can take backups.
         self.good_backups: GoodBackups = _no_backups
         self.nodes = NodeLifecycleReconciler(context)

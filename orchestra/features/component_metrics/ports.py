@@ -20,9 +20,10 @@ from orchestra.aio.rpc.web import HttpRequest, HttpResponse
 from orchestra.api.rest.server import check_unauthenticated, error_reply
 from orchestra.api.rest.status import no_such_path
 from orchestra.base.errors import ApiError, NotSupported
+from orchestra.base.live_settings import LiveSettings
 from orchestra.control.controllers.framework.queue_metrics import add_queue_metrics
+from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
-from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.objects.components import CONTROLLER_MANAGER, ETCD, SCHEDULER, Component
 from orchestra.security.access.calls import requires_right
@@ -49,10 +50,13 @@ def listening_hosts(settings: MasterSettings, component: Component) -> tuple[str
 class ComponentPorts:
     """The ports of one master, for as long as one control plane exists."""
 
-    def __init__(self, parts: MasterParts, plane: ControlPlane) -> None:
-        self._parts = parts
+    def __init__(
+        self, backend: StoreBackend, live: LiveSettings[MasterSettings], plane: ControlPlane
+    ) -> None:
+        self._backend = backend
+        self._live = live
         self._plane = plane
-        self._gate = parts.backend.gate
+        self._gate = backend.gate
 
     async def run(self, components: Collection[Component], changed: asyncio.Event) -> None:
         """Serves the components that have a metrics Service, until it is cancelled.
@@ -62,11 +66,10 @@ class ComponentPorts:
         await serve_wanted(partial(self._wanted, components), changed)
 
     def _wanted(self, components: Collection[Component]) -> dict[str, OpenServer]:
-        backend = self._parts.backend
-        settings = self._parts.live.value
+        settings = self._live.value
         servers: dict[Component, OpenServer] = {}
-        if backend.members is not None:
-            servers[ETCD] = partial(serve_metrics, read=backend.etcd_metrics)
+        if self._backend.member is not None:
+            servers[ETCD] = partial(serve_metrics, read=self._store_metrics)
         if self._plane.is_leading.is_set():
             servers[SCHEDULER] = partial(self._serve_guarded, self._plane.scheduler.add_metrics)
             add_queues = partial(add_queue_metrics, of_api_server=False)
@@ -79,6 +82,12 @@ class ComponentPorts:
             if component in components
             for host in listening_hosts(settings, component)
         }
+
+    async def _store_metrics(self) -> Metrics:
+        from orchestra.features.component_metrics.store_metrics import store_metrics
+
+        assert self._backend.member is not None
+        return store_metrics(self._backend.member, self._backend.transport)
 
     @asynccontextmanager
     async def _serve_guarded(self, add_metrics: _AddMetrics, listen: str) -> AsyncIterator[None]:

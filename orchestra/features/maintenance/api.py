@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import Context
+from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Forbidden
 from orchestra.pb import core
@@ -13,6 +14,8 @@ from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
 
 if TYPE_CHECKING:
+    from orchestra.api.rest.calls import RestCall
+    from orchestra.api.rest.routes import Routes
     from orchestra.features.maintenance.control.drains import Drainer
 
 DRAINS: Final = pb.DESCRIPTOR.services_by_name["Drains"]
@@ -64,3 +67,13 @@ class DrainsService:
         except (json_format.ParseError, UnicodeError) as error:
             raise BadRequest(f"the request is not valid: {str(error)[:200]}") from None
         return json_format.MessageToJson(await self.Step(request, None), indent=None).encode()
+
+
+def add_drains(routes: "Routes", drains: DrainsService) -> None:
+    """Adds the gRPC method Drains.Step as JSON, for the dashboard."""
+
+    async def step(call: "RestCall") -> HttpResponse:
+        progress = await drains.step_as_json(await call.read_body())
+        return HttpResponse(200, (("content-type", "application/json"),), progress)
+
+    routes.add_non_resource("/drains/v1/step", step, checks_rights=True, is_posted=True)

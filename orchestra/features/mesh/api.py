@@ -10,15 +10,19 @@ from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.leader_service import LeaderService, on_leader
 from orchestra.pb import sites_v1_pb2 as pb
-from orchestra.security.auth.model import Attributes
 
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
+    from orchestra.features.mesh.control.assigner import SiteAssigner
     from orchestra.pb.mesh_v1_pb2 import Mesh
 
 SITES = pb.DESCRIPTOR.services_by_name["Sites"]
-# The right to read the status, which has the nodes' names and addresses.
-READ_MESH = Attributes("list", "", "nodes")
+
+
+def _assigner(hub: "AgentHub") -> "SiteAssigner":
+    from orchestra.features.mesh.control.assigner import assigner_of
+
+    return assigner_of(hub)
 
 
 class SitesService(LeaderService["AgentHub"]):
@@ -33,7 +37,7 @@ class SitesService(LeaderService["AgentHub"]):
     async def Status(self, hub: "AgentHub", request: pb.StatusRequest) -> pb.MeshStatus:
         from orchestra.features.mesh.control.administration import status
 
-        return await status(hub.sites, hub.usage_queries)
+        return await status(_assigner(hub), hub.usage_queries)
 
     @on_leader
     async def SetEncryption(
@@ -41,19 +45,19 @@ class SitesService(LeaderService["AgentHub"]):
     ) -> pb.SetEncryptionResponse:
         from orchestra.features.mesh.control.administration import set_encryption
 
-        return await set_encryption(hub.sites, request)
+        return await set_encryption(_assigner(hub), request)
 
     @on_leader
     async def RotateKeys(self, hub: "AgentHub", request: pb.RotateKeysRequest) -> pb.RotateKeysResponse:
         from orchestra.features.mesh.control.administration import rotate_keys
 
-        return await rotate_keys(hub.sites)
+        return await rotate_keys(_assigner(hub))
 
     @on_leader
     async def Invite(self, hub: "AgentHub", request: pb.InviteRequest) -> "Mesh":
         from orchestra.features.mesh.control.administration import invite
 
-        return await invite(hub.sites, request)
+        return await invite(_assigner(hub), request)
 
     @on_leader
     async def RevokeInvitation(
@@ -61,5 +65,5 @@ class SitesService(LeaderService["AgentHub"]):
     ) -> pb.RevokeInvitationResponse:
         from orchestra.features.mesh.control.administration import revoke_invitation
 
-        await revoke_invitation(hub.sites, request.name)
+        await revoke_invitation(_assigner(hub), request.name)
         return pb.RevokeInvitationResponse()

@@ -45,6 +45,7 @@ from orchestra.features.ingress.control.ingress_class import IngressClassReconci
 from orchestra.features.load_balancers.reconciler import LoadBalancersReconciler
 from orchestra.features.volume_copies.control import volume_copies
 from orchestra.features.volume_copies.control.command_locks import CommandLocks
+from orchestra.features.volume_copies.control.inputs import VolumeObserver
 from orchestra.informers.change_detection import NO_PART
 from orchestra.informers.first_use import FirstUse
 from orchestra.objects.definition_status import is_migrating
@@ -74,11 +75,18 @@ from orchestra.objects.volumes.csi import is_csi
 from orchestra.objects.volumes.folder_records import RECORDS
 
 
-def declare_controllers(group: ControllerGroup) -> None:
-    """Adds all controllers to a group whose informers do not run yet."""
+def declare_controllers(
+    group: ControllerGroup, run_commands: volume_copies.RunCommands | None = None
+) -> VolumeObserver | None:
+    """Adds all controllers to a group whose informers do not run yet.
+
+    `run_commands` makes agents copy a volume's files. With it, the copying controller's observer is returned.
+    """
     _permanent(group)
     _storage(group)
+    observer = None if run_commands is None else _volume_copies(group, run_commands)
     _on_demand(group)
+    return observer
 
 
 def _permanent(group: ControllerGroup) -> None:
@@ -194,14 +202,14 @@ def _storage(group: ControllerGroup) -> None:
             "missing-data", MissingDataReconciler(context, group.good_backups, group.why_unplaced), 1
         )
 
-    if group.run_commands is None:
-        return
-    locks = CommandLocks(group.run_commands)
+
+def _volume_copies(group: ControllerGroup, run_commands: volume_copies.RunCommands) -> VolumeObserver:
+    context = group.context
+    locks = CommandLocks(run_commands)
     copies = volume_copies.VolumeCopiesReconciler(context, locks.run, group.why_unplaced)
-    group.volume_observer = copies.observer
     group.add(Controller("volume-copies", copies, volume_copies.WORKERS))
     snapshots_or_clones = (
-        first_use()
+        FirstUse(context.informers)
         .of_group(snapshots.GROUP)
         .of(PERSISTENT_VOLUME_CLAIM, snapshots.awaits_copy)
         .of(PERSISTENT_VOLUME, snapshots.source_of)
@@ -212,6 +220,8 @@ def _storage(group: ControllerGroup) -> None:
         from orchestra.features.volume_copies.control.snapshots.controllers import run
 
         return lambda: partial(run, context, locks.run)
+
+    return copies.observer
 
 
 def _on_demand(group: ControllerGroup) -> None:

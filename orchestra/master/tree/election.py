@@ -15,15 +15,16 @@ from orchestra.base.log import get_logger
 from orchestra.control.controllers.auth.certificates import Authority
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
-from orchestra.master.control_plane import AgentsEndpoint, ControlPlane
+from orchestra.master.control_plane import AgentsEndpoint
 from orchestra.master.leader_handover import transfer_when_unreachable
-from orchestra.master.tree.control_plane import start_standby, start_term
+from orchestra.master.tree.control_plane import FullControlPlane, start_standby, start_term
+from orchestra.security.pki.acme_settings import AcmeSettings
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import LeaderElection, LeaderTerm
 
 log = get_logger("control-plane")
 
-StartActors = Callable[[ControlPlane, Supervisor], None]
+StartActors = Callable[[FullControlPlane, Supervisor], None]
 
 
 class LeaderRunner(Actor):
@@ -54,6 +55,7 @@ class LeaderRunner(Actor):
         masters: Callable[[], Sequence[str]] = lambda: (),
         api_endpoints: ApiEndpoints | None = None,
         authority: Authority | None = None,
+        acme: AcmeSettings | None = None,
         cluster: Callable[[], str] = lambda: "",
         consume_planned_stop: Callable[[], bool] = lambda: False,
         members: Members | None = None,
@@ -62,7 +64,7 @@ class LeaderRunner(Actor):
         on_term: StartActors = lambda plane, supervisor: None,
     ) -> None:
         self._new_plane = partial(
-            ControlPlane,
+            FullControlPlane,
             objects,
             name,
             clock,
@@ -70,6 +72,7 @@ class LeaderRunner(Actor):
             masters,
             api_endpoints,
             authority,
+            acme,
         )
         self._election = election
         self._rng = objects.rng
@@ -82,7 +85,7 @@ class LeaderRunner(Actor):
         self._on_standby = on_standby
         self._on_term = on_term
         # Both are None while another master leads.
-        self.control_plane: ControlPlane | None = None
+        self.control_plane: FullControlPlane | None = None
         self.supervisor: Supervisor | None = None
 
     async def run(self) -> None:
@@ -121,11 +124,11 @@ class LeaderRunner(Actor):
         await plane.release()
         return has_won
 
-    async def _report_when_warm(self, plane: ControlPlane) -> None:
+    async def _report_when_warm(self, plane: FullControlPlane) -> None:
         await plane.informers.wait_synced()
         self._set_cold(False)
 
-    async def _run_term(self, plane: ControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
+    async def _run_term(self, plane: FullControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
         log.info("leading", master=self._name)
         plane.liveness.after_planned_stop = self._consume_planned_stop()
         self.control_plane = plane
@@ -139,7 +142,7 @@ class LeaderRunner(Actor):
             self.control_plane = self.supervisor = None
         log.info("stopped leading", master=self._name)
 
-    async def _lead(self, plane: ControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
+    async def _lead(self, plane: FullControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
         await plane.catch_up(term)
         self._on_term(plane, supervisor)
         if self._members is not None:

@@ -1,10 +1,17 @@
 """The actors that every master runs, whether or not it leads."""
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from functools import partial
+from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import Actor, Factory, OnDemand
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.waiting import follow_clock_jumps
 from orchestra.master.parts import MasterParts
+
+if TYPE_CHECKING:
+    from orchestra.store.replication.member import Member
 
 
 def start_access_actors(parts: MasterParts) -> None:
@@ -20,7 +27,7 @@ def start_access_actors(parts: MasterParts) -> None:
     start("renewals", partial(follow_clock_jumps, parts.objects.clock, gate.keys.wake_waiters))
     start("keys", gate.credential_cache.maintain_trust)
     start("audit", gate.audit.run)
-    start("changes", partial(parts.changes.run, parts.server.insight.report_timeline_entries))
+    start("changes", partial(parts.changes.run, parts.services.insight.report_timeline_entries))
     start("image-copies", parts.registry.replicate)
     start("image-collector", parts.registry.clean_up)
 
@@ -35,7 +42,13 @@ async def start_member_actors(parts: MasterParts) -> None:
     """Starts what announces this master to others, once its API listens. Raises: OrchestraError."""
     start = parts.supervisor.start
     settings = parts.live.value
-    await parts.backend.start(parts.supervisor, settings.api_address(parts.port), parts.objects)
+    await parts.backend.start(
+        parts.supervisor,
+        settings.api_address(parts.port),
+        serve_etcd=partial(_serve_etcd, parts) if settings.etcd_listen else None,
+        remove_copies=parts.backups.remove_local_snapshots,
+    )
+    parts.backups.start_local_snapshots(parts.supervisor)
     if settings.virtual_ips:
         from orchestra.master.virtual_ip import listen_on_virtual_ips
 
@@ -56,3 +69,17 @@ async def start_member_actors(parts: MasterParts) -> None:
     # Elections prefer other masters until this one has loaded the code and filled its caches.
     parts.backend.set_cold(True)
     start("control-plane", OnDemand.at_once(control_plane))
+
+
+@asynccontextmanager
+async def _serve_etcd(parts: MasterParts, member: "Member") -> AsyncIterator[str]:
+    await import_in_thread("orchestra.features.etcd_api.server")
+    from orchestra.features.etcd_api.server import EtcdServer
+
+    settings = parts.live.value
+    access = parts.backend.gate, parts.objects
+    server = EtcdServer(member, progress_seconds=settings.progress_seconds, access=access)
+    try:
+        yield settings.etcd_address(await server.start(settings.etcd_listen))
+    finally:
+        await server.stop(grace_seconds=0.5)

@@ -6,8 +6,10 @@ import os
 
 import pytest
 
+from orchestra.base.clock import SystemClock
 from orchestra.base.errors import OrchestraError
 from orchestra.client import Credentials
+from orchestra.features.backups.control.local_snapshots import LocalSnapshots
 from orchestra.objects.kinds import POD, STORAGE_VERSION_MIGRATION
 from orchestra.pb import core
 from orchestra.pb import etcd_rpc_pb2 as etcd
@@ -161,7 +163,9 @@ async def test_closing_a_cluster_takes_its_secrets_out_of_files_and_backups(tmp_
         await master.good(CREATE)
         assert "orchestra cluster secure" in (await master.run("token create"))[2]
         await master.good(f"snapshot save {tmp_path}/before")
-        await (await master.backend._local_snapshots()).save_if_due()
+        await LocalSnapshots(
+            tmp_path / "m1/local-snapshots", master.backend.member, SystemClock()
+        ).save_if_due()
         assert files_with(tmp_path / "m1/local-snapshots", b"correct-horse")
         await master.good("cluster secure --prepare")
         assert (await master.owner.whoami()).name == "system:unsecured"

@@ -186,7 +186,7 @@ class Master(group.Node):
                     set_cold=backend.set_cold,
                 )
                 try:
-                    await backend.start(supervisor, self.address, objects)
+                    await backend.start(supervisor, self.address)
                     supervisor.start("ranges", lambda: _store_ranges(objects))
                     supervisor.start("definitions", objects.crd_cache.run)
                     supervisor.start("control-plane", runner)

@@ -11,8 +11,7 @@ from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.master import control_plane
-from orchestra.master.control_plane import ControlPlane
-from orchestra.master.tree.control_plane import start_standby, start_term
+from orchestra.master.tree.control_plane import FullControlPlane, start_standby, start_term
 from orchestra.objects.kinds import POD, REPLICA_SET
 from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import replica_set
@@ -25,7 +24,7 @@ class Follower:
     def __init__(self, supervisor):
         self.store, self.supervisor = MemoryStore(), supervisor
         self.objects = ObjectStore(self.store, clock=SystemClock(), rng=random.Random(1))
-        self.plane = ControlPlane(self.objects, "m1", SystemClock(), ControllerSettings(), tuple)
+        self.plane = FullControlPlane(self.objects, "m1", SystemClock(), ControllerSettings(), tuple)
         self.pods = self.plane.informers.of(POD)
 
     async def lead(self):

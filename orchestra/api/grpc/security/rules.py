@@ -10,7 +10,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from orchestra.api.grpc.request_info import RIGHTS, access_rule_for
-from orchestra.features.mesh.api import READ_MESH
 from orchestra.objects.kinds import (
     API_SERVICE,
     CUSTOM_RESOURCE_DEFINITION,
@@ -28,6 +27,8 @@ from orchestra.security.access.calls import (
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_API_GROUP, Attributes
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 
+# The right to read the mesh's status, which has the nodes' names and addresses.
+READ_MESH: Final = Attributes("list", "", "nodes")
 # The kinds that register webhooks (a CustomResourceDefinition for conversion) or aggregated API servers.
 _EXTENSIONS: Final = (
     MUTATING_WEBHOOK_CONFIGURATION,

@@ -8,8 +8,8 @@ A pod is sent without its projected volume for the ServiceAccount token, because
 files more cheaply. `ObjectFeed` also starts the drain of each terminating pod.
 """
 
-from collections.abc import Callable, Hashable, Iterable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Collection, Hashable, Iterable
+from typing import Final, Protocol
 
 from orchestra.apiserver.recorder import Recorder
 from orchestra.control.agents.delivery.outbox import encode_update, object_key
@@ -45,9 +45,6 @@ from orchestra.objects.pods.token_volume import for_agent
 from orchestra.objects.workloads.scale_to_zero import WAKES, service_may_sleep
 from orchestra.pb import core, discovery
 
-if TYPE_CHECKING:
-    from orchestra.features.compose.control.pod_feed import ComposePodFeed
-
 # Index of EndpointSlices by the uids of the pods that they list as terminating.
 _BY_TERMINATING_POD: Final = "stopping"
 
@@ -67,6 +64,16 @@ def _owner(obj: ApiObject, owners: Informer[ObjectT]) -> ObjectT | None:
     return found
 
 
+class ProjectPods(Protocol):
+    """Tells all agents about the pods that have the label of a project."""
+
+    def pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None: ...
+
+    def nodes_granting(self, labels: Collection[str]) -> set[str]:
+        """Returns the nodes that grant access to a pod because it has one of these label keys."""
+        ...
+
+
 class ObjectFeed:
     """Turns the informers' changes into updates, and reports pods and EndpointSlices to the DrainNotifier."""
 
@@ -75,8 +82,9 @@ class ObjectFeed:
     ) -> None:
         self.pods = informers.of(POD)
         self.network = NetworkFeed(informers, sessions, rounds)
-        # None until the cluster has a Compose pod.
-        self.compose_pods: ComposePodFeed | None = None
+        # It is called at the first pod of a project, and its result is kept in `project_pods`.
+        self.load_project_pods: Callable[[Rounds], ProjectPods | None] = lambda rounds: None
+        self.project_pods: ProjectPods | None = None
         self._volumes = VolumeFeed(informers, sessions)
         self.policies = PolicyFeed(informers, sessions, lambda pod: self._send_pod(pod.spec.nodeName, pod))
         self._services = informers.of(SERVICE)
@@ -180,12 +188,10 @@ class ObjectFeed:
         after = new.spec.nodeName if new is not None else ""
         if not before and not after:
             return
-        if self.compose_pods is None and new is not None and PROJECT_LABEL in new.metadata.labels:
-            from orchestra.features.compose.control.pod_feed import ComposePodFeed
-
-            self.compose_pods = ComposePodFeed(self._rounds)
-        if self.compose_pods is not None:
-            self.compose_pods.pod_changed(old, new)
+        if self.project_pods is None and new is not None and PROJECT_LABEL in new.metadata.labels:
+            self.project_pods = self.load_project_pods(self._rounds)
+        if self.project_pods is not None:
+            self.project_pods.pod_changed(old, new)
         # A held pod waits for its NetworkPolicies. The policy feed sends it later.
         is_held = self.policies.pod_changed(old, new)
         if old is not None and before and before != after:

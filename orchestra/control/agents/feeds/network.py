@@ -9,7 +9,6 @@ from typing import Final
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
 from orchestra.control.agents.sessions import SessionTable
-from orchestra.features.mesh.control.placement import site_of
 from orchestra.informers import Informers, latest
 from orchestra.objects.exposure import policy
 from orchestra.objects.exposure.entrances import proxy_socket_words
@@ -116,6 +115,8 @@ class NetworkFeed:
 
     def __init__(self, informers: Informers, sessions: SessionTable, rounds: Rounds) -> None:
         self._cidrs = informers.of(SERVICE_CIDR)
+        # Returns the site that the masters have chosen for a node without the label, or "".
+        self.chosen_site: Callable[[core.Node], str] = lambda node: ""
         self._nodes = informers.of(NODE)
         self._config_maps = informers.of(CONFIG_MAP)
         self._sessions = sessions
@@ -153,7 +154,7 @@ class NetworkFeed:
         label = node.metadata.labels.get(SITE_LABEL, "")
         default = None if label else self._cidrs.get("", KUBERNETES)
         if default is not None and default.metadata.annotations.get(ENCRYPTION) in _ENCRYPTIONS:
-            return site_of(node)
+            return self.chosen_site(node)
         return label
 
     def _config_map_changed(self, old: core.ConfigMap | None, new: core.ConfigMap | None) -> None:

@@ -3,9 +3,8 @@
 The *model* is the routing configuration of the whole cluster. It is sent entry by entry, so that a change
 does not resend all of it.
 
-The package `orchestra.features.ingress.control` computes the model, and sets the callbacks of `RouteFeed`. It
-is imported only if the cluster has routes, so this module must not import it, and treats entries and reports
-as bytes.
+The edge computes the model, and sets the callbacks of `RouteFeed`. It is imported only if the cluster has
+routes, so this module treats entries and reports as bytes.
 """
 
 import asyncio

@@ -12,7 +12,6 @@ from typing import Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.control.agents.hub import AgentHub
-from orchestra.features.compose.networks.pods import networks_in
 from orchestra.informers import BY_NODE
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.network import HANDOVER_SECONDS
@@ -29,9 +28,9 @@ async def hand_over(hub: AgentHub, request: agent.AddressHandover) -> str:
     await hub.policies.wait_until_applied()
     old = request.predecessor
     new = request.successor
-    left_networks = networks_in(set(old.metadata.labels) - set(new.metadata.labels))
     unconfirmed = hub.policies.nodes_granting_more(old, new, addresses)
-    unconfirmed |= hub.nodes_on_compose_networks(left_networks)
+    if (project_pods := hub.feed.project_pods) is not None:
+        unconfirmed |= project_pods.nodes_granting(set(old.metadata.labels) - set(new.metadata.labels))
     if not unconfirmed:
         return ""
 

@@ -25,9 +25,13 @@ from orchestra.control.controllers.framework.sites import Sites
 from orchestra.control.home.tracker import Home
 from orchestra.informers import Informer, Informers
 from orchestra.objects.kinds import NODE, POD, ApiObject
+from orchestra.pb import core
 from orchestra.store.kv.election import NO_TERM
 
 K = TypeVar("K", bound=Hashable)
+# A function of the pods to place, a node, and the pods that are on that node already. It returns the
+# scheduler's reason why the pods do not fit, or "" if they do.
+WhyUnplaced = Callable[[Sequence[core.Pod], core.Node, Sequence[core.Pod]], str]
 
 # The work queue key of an object: its namespace ("" for cluster-scoped kinds) and its name.
 Key = tuple[str, str]

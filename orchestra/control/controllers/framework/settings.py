@@ -41,8 +41,6 @@ class ControllerSettings:
     # Whether to maintain the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
     # The command `orchestra master` always sets this to True.
     default_objects: bool = False
-    # The ACME server that issues certificates for public host names. With None, no such server is called.
-    acme: AcmeSettings | None = None
 
     @property
     def grace_ms(self) -> int:

@@ -16,6 +16,7 @@ from orchestra.control.controllers.framework.contract import (
     ControllerContext,
     Key,
     ReconcileResult,
+    WhyUnplaced,
     key_of,
 )
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
@@ -23,7 +24,6 @@ from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_active, is_finished
 from orchestra.control.controllers.storage.plans import missing_data as plans
 from orchestra.control.controllers.storage.plans.data_placement import NodeData, new_nodes
-from orchestra.features.volume_copies.control.inputs import WhyUnplaced
 from orchestra.informers import BY_NODE, Informer, latest
 from orchestra.informers.folder_caches import FolderCaches, change_records
 from orchestra.objects import volumes

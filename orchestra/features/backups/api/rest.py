@@ -11,11 +11,11 @@ from google.protobuf.message import Message
 
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.grpc.security.rules import rules_for
-from orchestra.api.grpc.server import GrpcApi
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.messages import fill_request, json_reply
 from orchestra.api.rest.routes import Routes
 from orchestra.features.backups.api.ledger import BACKUP_LEDGER, RECOVERY
+from orchestra.features.backups.api.setup import BackupsApi
 from orchestra.pb import ledger_v1_pb2 as ledger
 from orchestra.pb import recovery_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
@@ -23,7 +23,7 @@ from orchestra.security.access.calls import CALLER
 _Request = TypeVar("_Request", bound=Message)
 
 
-def add_backups(routes: Routes, server: GrpcApi) -> None:
+def add_backups(routes: Routes, api: BackupsApi) -> None:
     """Adds the paths, each of which needs the rights of its gRPC method."""
     rules = rules_for(routes.kinds)
 
@@ -44,8 +44,8 @@ def add_backups(routes: Routes, server: GrpcApi) -> None:
 
         routes.add_non_resource(f"/backups/v1/{path}", answer, checks_rights=True, **flags)
 
-    recovery = server.recovery
-    add("report", BACKUP_LEDGER, server.backup_ledger.GetReport, ledger.ReportRequest)
+    recovery = api.recovery
+    add("report", BACKUP_LEDGER, api.ledger.GetReport, ledger.ReportRequest)
     add("list", RECOVERY, recovery.List, pb.Selection, is_stream=True)
     add("restore", RECOVERY, recovery.Restore, pb.RestoreRequest, is_posted=True)
     add("run", RECOVERY, recovery.GetRun, pb.RunRequest)

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from orchestra.control.agents.delivery.rounds import Rounds
-from orchestra.features.compose.networks.pods import compose_pod_of, is_compose_pod
+from orchestra.features.compose.networks.pods import compose_pod_of, is_compose_pod, networks_in
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
@@ -34,7 +34,8 @@ class ComposePodFeed:
         if self._pods.pop(uid, None) is not None:
             self._rounds.remove(("compose pod", uid), _encode_update(agent.ComposePod(uid=uid), removed=True))
 
-    def nodes_on(self, networks: Collection[str]) -> set[str]:
-        """Returns the nodes that run a pod on one of these networks."""
+    def nodes_granting(self, labels: Collection[str]) -> set[str]:
+        """Returns the nodes that run a pod on one of the networks that these label keys stand for."""
+        networks = networks_in(labels)
         pods = self._pods.values() if networks else ()
         return {pod.node for pod in pods if pod.addresses and any(each in networks for each in pod.networks)}

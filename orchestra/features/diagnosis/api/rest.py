@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.rpc.web import HttpResponse
+from orchestra.api.grpc.security.rules import READ_MESH
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import WRITE_TIMEOUT_SECONDS, RestCall
 from orchestra.api.rest.messages import HEADERS, LARGE_REPLY_BYTES, fill_request, json_of, json_reply
@@ -23,7 +24,7 @@ from orchestra.api.rest.status import failure_status
 from orchestra.api.rest.watching import Send, over_websocket
 from orchestra.base.errors import ApiError
 from orchestra.features.diagnosis.api.service import Insight
-from orchestra.features.mesh.api import READ_MESH, SitesService
+from orchestra.features.mesh.api import SitesService
 from orchestra.features.mesh.model.status import mesh_data
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import sites_v1_pb2 as sites_pb

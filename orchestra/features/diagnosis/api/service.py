@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final
 
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.forwarding import Forwarding
@@ -19,6 +20,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.diagnosis.control.history.series import STEP_SECONDS
 from orchestra.features.diagnosis.control.history.storage import ClusterHistory
+from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER, MasterCaller
 from orchestra.security.auth.model import API_SERVER, MASTER_PREFIX, UNSECURED
@@ -30,6 +32,13 @@ log = get_logger("insight")
 
 INSIGHT: Final = pb.DESCRIPTOR.services_by_name["Insight"]
 _RETRY_SECONDS: Final = 1.0
+
+
+async def check_extensions(objects: ObjectStore) -> api.CheckExtensionsResponse:
+    await import_in_thread("orchestra.features.diagnosis.api.extension_checks")
+    from orchestra.features.diagnosis.api.extension_checks import ExtensionChecks
+
+    return api.CheckExtensionsResponse(faults=await ExtensionChecks(objects).faults())
 
 
 class Insight(LeaderService["InsightLeader"]):

@@ -14,6 +14,7 @@ from orchestra.features.diagnosis.control.exposure.findings import (
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
 from orchestra.features.diagnosis.model.cluster import actor_findings
 from orchestra.features.diagnosis.model.masters import master_findings, old_master, sign_in_outage
+from orchestra.features.mesh.control.assigner import assigner_of
 from orchestra.informers.folder_caches import FolderCaches
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.findings.finding import Finding
@@ -88,7 +89,7 @@ class PolledState:
 
     async def poll_mesh(self) -> None:
         """Asks the members of the mesh for their paths."""
-        assigner = self._hub.sites
+        assigner = assigner_of(self._hub)
         if assigner.mesh is None and len(assigner.index.sizes) <= 1:
             self.mesh_findings = ()
             return

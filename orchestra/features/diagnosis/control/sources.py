@@ -43,3 +43,5 @@ class InsightSources:
     edge: "Callable[[], Edge | None]"
     home: Home | None = None
     good_backups: GoodBackups | None = None
+    # Returns the nodes of the VPN's gateway and its relay.
+    vpn_gateways: Callable[[], list[str]] = list

@@ -11,11 +11,16 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import BadRequest, Conflict
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    ReconcileResult,
+    WhyUnplaced,
+)
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.features.drbd.control import arbiter, placement, status
 from orchestra.features.drbd.control.arbiter import Change, Situation
-from orchestra.features.volume_copies.control.inputs import VolumeObserver, WhyUnplaced
+from orchestra.features.volume_copies.control.inputs import VolumeObserver
 from orchestra.features.volume_copies.control.plans.model import VolumeObserved
 from orchestra.informers import latest
 from orchestra.objects import volumes

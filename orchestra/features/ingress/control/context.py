@@ -25,6 +25,7 @@ from orchestra.features.ingress.control.tls_secrets import TlsSecrets
 from orchestra.informers import Informer
 from orchestra.objects.kinds import NODE, SECRET
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.security.pki.acme_settings import AcmeSettings
 
 P = ParamSpec("P")
 
@@ -70,8 +71,11 @@ class Edge(Actor):
         feed: RouteFeed,
         sign_in_provider: Callable[[], Awaitable[str]],
         home: Home,
+        acme: AcmeSettings | None = None,
     ) -> None:
         self.context = context
+        # The ACME server that issues certificates for public host names. With None, no such server is called.
+        self.acme = acme
         # Returns a text that identifies the provider with which browsers sign in, or "" if there is none.
         self.sign_in_provider = sign_in_provider
         self._feed = feed

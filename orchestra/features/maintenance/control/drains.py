@@ -7,12 +7,12 @@ from typing import Final
 
 from orchestra.base.errors import BadRequest, Conflict, TooManyRequests, not_found
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import ControllerContext, key_of
+from orchestra.control.controllers.framework.contract import ControllerContext, WhyUnplaced, key_of
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.features.maintenance.control.plans import drains, mobility
 from orchestra.features.maintenance.control.plans.model import ClusterObserved, controller_uid
-from orchestra.features.volume_copies.control.inputs import VolumeObserver, WhyUnplaced
+from orchestra.features.volume_copies.control.inputs import VolumeObserver
 from orchestra.informers import BY_CONTROLLER, BY_NODE, Informer
 from orchestra.objects import kinds
 from orchestra.objects.kinds import NODE, POD, name_of

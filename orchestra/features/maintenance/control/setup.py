@@ -30,19 +30,22 @@ def rebalancer(settings: Callable[[], MaintenanceSettings], plane: ControlPlane)
     return Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)
 
 
-async def create_drainer(plane: ControlPlane) -> "Drainer":
+async def create_drainer(plane: ControlPlane, volumes: VolumeObserver | None) -> "Drainer":
     await import_in_thread("orchestra.features.maintenance.control.drains")
     from orchestra.features.maintenance.control.drains import Drainer
 
     controllers = plane.controllers
     context = controllers.context
     # A control plane that cannot copy volumes has no controller for that.
-    volumes = controllers.volume_observer or VolumeObserver(context, controllers.why_unplaced)
+    volumes = volumes or VolumeObserver(context, controllers.why_unplaced)
     return Drainer(context, volumes, controllers.why_unplaced)
 
 
 def reboots_controller(
-    backend: StoreBackend, settings: Callable[[], MaintenanceSettings], plane: ControlPlane
+    backend: StoreBackend,
+    settings: Callable[[], MaintenanceSettings],
+    plane: ControlPlane,
+    volumes: VolumeObserver | None = None,
 ) -> OnDemand[Actor]:
     """Creates the controller at the start of a term. `settings` returns the current settings."""
     loop = asyncio.get_running_loop()
@@ -76,7 +79,7 @@ def reboots_controller(
         from orchestra.features.maintenance.control.reboots import RebootsReconciler
 
         async def create() -> Actor:
-            drainer = await create_drainer(plane)
+            drainer = await create_drainer(plane, volumes)
             reconciler = RebootsReconciler(
                 plane.controllers.context,
                 drainer,

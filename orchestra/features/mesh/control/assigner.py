@@ -12,19 +12,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.arrival import Arrival
-from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.authors import EXEMPT, writing_as
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.agents.delivery.rounds import Rounds
+from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.nodes.registration import WriteSite, no_site
+from orchestra.control.agents.nodes.site_placement import SitePlacement
 from orchestra.control.agents.session import AgentSession
-from orchestra.control.agents.sessions import SessionTable
 from orchestra.features.mesh.control import open_nat, placement
 from orchestra.features.mesh.control.placement import Location
 from orchestra.features.mesh.control.topology import Topology
-from orchestra.informers import Informers, latest
+from orchestra.informers import latest
 from orchestra.objects.exposure.nodes import GUEST_NAT, OPEN_NAT
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network import sites
@@ -56,13 +55,11 @@ def _read_boot_id() -> str:
         return ""
 
 
-class SiteAssigner(Topology):
+class SiteAssigner(Topology, SitePlacement):
     """The sites of all nodes. Like the hub, it exists for one term of a master's leadership."""
 
-    def __init__(
-        self, objects: ObjectStore, informers: Informers, sessions: SessionTable, rounds: Rounds
-    ) -> None:
-        super().__init__(objects, informers, sessions, rounds)
+    def __init__(self, hub: AgentHub) -> None:
+        super().__init__(hub.objects, hub.informers, hub.sessions, hub.rounds)
         # An agent that reports the same boot ID runs on this master's machine.
         self.boot_id = _read_boot_id()
         # None until the cluster needs a mesh.
@@ -313,6 +310,18 @@ class SiteAssigner(Topology):
                 await self.objects.mutate(NODE, "", session.node, write)
         except NotFound:
             log.debug("a node was deleted before its site was updated", node=session.node)
+
+
+def assign_sites(hub: AgentHub) -> None:
+    """Makes a hub that does not follow its informers yet give each node a site."""
+    hub.sites = SiteAssigner(hub)
+    hub.feed.network.chosen_site = placement.site_of
+
+
+def assigner_of(hub: AgentHub) -> SiteAssigner:
+    """Returns what `assign_sites` has given the hub."""
+    assert isinstance(hub.sites, SiteAssigner)
+    return hub.sites
 
 
 def _site_fields(node: core.Node) -> tuple[str | None, str | None]:

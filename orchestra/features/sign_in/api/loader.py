@@ -12,6 +12,12 @@ if TYPE_CHECKING:
     from orchestra.features.sign_in.api.service import SignInService
 
 
+async def provider_identity(gate: Gate) -> str:
+    """Returns a text that identifies the provider with which browsers sign in, or ""."""
+    provider = await gate.sign_in.default_provider()
+    return "" if provider is None else f"{provider.settings.issuer} {provider.settings.client_id}"
+
+
 class SignInLoader:
     """Passes each call to a `SignInService` with the same arguments."""
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpResponse, json_reply
+from orchestra.api.rest.routes import Routes
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.security.access.filters.gate import Gate
 
@@ -16,7 +17,11 @@ from orchestra.security.access.filters.gate import Gate
 _DISCOVERY_SECONDS: Final = 3.0
 
 
-async def public_settings(gate: Gate) -> HttpResponse:
+def add_sign_in(routes: Routes, gate: Gate) -> None:
+    routes.add_non_resource("/openid/v1/sign-in", lambda call: _public_settings(gate), is_public=True)
+
+
+async def _public_settings(gate: Gate) -> HttpResponse:
     """Answers with the issuer, the client ID and the scopes with which users sign in. Raises: ApiError."""
     provider = await gate.sign_in.default_provider()
     if provider is None:

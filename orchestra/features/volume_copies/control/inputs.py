@@ -6,14 +6,14 @@ mounts two volumes ties both to one node, together with all other pods that moun
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.framework.contract import ControllerContext
+from orchestra.control.controllers.framework.contract import ControllerContext, WhyUnplaced
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.features.volume_copies.control.plans.model import (
     ColocationGroup,
@@ -35,10 +35,6 @@ CONCURRENT_REPLICATIONS_MAX: Final = 4
 # The index of volumes by the ids of their current and their last task. Volumes that move together share an
 # id.
 _BY_TASK: Final = "volume-task"
-
-# A function of the pods to place, a node, and the pods that are on that node already. It returns the
-# scheduler's reason why the pods do not fit, or "" if they do.
-WhyUnplaced = Callable[[Sequence[core.Pod], core.Node, Sequence[core.Pod]], str]
 
 
 @dataclass(slots=True)

@@ -20,12 +20,13 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     ReconcileResult,
+    WhyUnplaced,
     key_of,
     requeue_at,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.plans.pods import is_finished
-from orchestra.features.volume_copies.control.inputs import VolumeMemory, VolumeObserver, WhyUnplaced
+from orchestra.features.volume_copies.control.inputs import VolumeMemory, VolumeObserver
 from orchestra.features.volume_copies.control.plans import failovers, move_groups, replicas
 from orchestra.features.volume_copies.control.plans.model import (
     Commands,

@@ -7,13 +7,13 @@ The configuration is not part of a session's initial snapshot. An agent keeps th
 sessions, until it is sent another one or a removal. So a new leader can take its time to compute it.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
+from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.session import AgentSession
-from orchestra.control.agents.sessions import SessionTable
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.security.access.keyring.store_layout import VPN_GATEWAY_ID
 
@@ -26,22 +26,18 @@ _KEY: Final = "vpn"
 
 
 class VpnFeed:
-    """Keeps the gateway's agent up to date, and tells a former gateway to stop.
+    """Keeps the gateway's agent up to date, and tells a former gateway to stop."""
 
-    `set_sources` gets the gateway's node and the clients' range for NetworkPolicies, or None without clients.
-    """
-
-    def __init__(
-        self, sessions: SessionTable, set_sources: Callable[[tuple[str, IPv4Network] | None], None]
-    ) -> None:
-        self._sessions = sessions
-        self._set_sources = set_sources
+    def __init__(self, hub: AgentHub) -> None:
+        self._sessions = hub.sessions
+        # Takes the gateway's node and the clients' range for NetworkPolicies, or None without clients.
+        self._set_sources = hub.policies.set_vpn
+        hub.before_snapshot.append(self.update_agent)
         # The encoded GatewayConfig of each of `nodes`. It is None until this leader has read the store.
         self._current: Mapping[str, bytes] | None = None
 
-    @property
     def nodes(self) -> list[str]:
-        """The nodes of the gateway and its relay, while there are clients."""
+        """Returns the nodes of the gateway and its relay, while there are clients."""
         return list(self._current or ())
 
     async def run(self, credentials: "CredentialCache", authorizer: "CachingAuthorizer") -> None:

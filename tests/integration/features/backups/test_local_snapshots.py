@@ -2,8 +2,8 @@
 
 import shutil
 
+from orchestra.features.backups import setup
 from orchestra.features.backups.control.local_snapshots import LocalSnapshots
-from orchestra.master import embedded_backend
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.replication.member import Member
 from tests.integration.access.secure_master import files_with, secure_master, typed
@@ -18,7 +18,7 @@ async def test_a_deleted_secret_and_a_lost_store_come_back(tmp_path, monkeypatch
     async with secure_master(data_dir) as master:
         await master.good("create namespace shop")
         await master.good("create secret generic db -n shop --from-literal=password=correct-horse")
-    monkeypatch.setattr(embedded_backend, "_LOCAL_SNAPSHOTS_DELAY_SECONDS", 0)
+    monkeypatch.setattr(setup, "_LOCAL_SNAPSHOTS_DELAY_SECONDS", 0)
     async with secure_master(data_dir) as master:
         (file,) = await until(lambda: list(folder.glob("*.snapshot")))
         assert (file.stat().st_mode & 0o777, files_with(folder, b"correct-horse")) == (0o600, [])

@@ -15,7 +15,7 @@ from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.home.tracker import Home
 from orchestra.features.ingress.control.context import Edge
 from orchestra.features.ingress.control.demand import EdgeDemand
-from orchestra.master.tree.control_plane import start_edge
+from orchestra.features.ingress.control.setup import start_edge
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.gateways import GROUP

@@ -11,6 +11,7 @@ from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import GrpcApi
 from orchestra.apiserver import ObjectStore
 from orchestra.master.routes import rest_api
+from orchestra.master.services import FeatureServices
 
 
 class Exchange(HttpRequest):
@@ -61,7 +62,7 @@ class Rest:
 
     def __init__(self, objects: ObjectStore, problem=str) -> None:
         self.objects = objects
-        self.api = rest_api(objects, GrpcApi(objects, MasterInfo("m1")), None, problem)
+        self.api = rest_api(objects, FeatureServices(GrpcApi(objects, MasterInfo("m1"))), None, problem)
 
     async def _run(self, exchange: Exchange) -> None:
         try:

@@ -12,6 +12,7 @@ from orchestra.base.errors import NotFound, Unavailable
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.informers import Informers
+from orchestra.master.tree.control_plane import add_feeds
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
@@ -115,6 +116,7 @@ class Cluster:
     async def follower(self, cluster="c1"):
         informers = Informers(self.objects)
         hub = AgentHub(self.objects, informers, Liveness(), EventRecorder(self.objects, "agent"))
+        add_feeds(hub)
         hub.rounds.table.cluster = cluster
         hub.follow()
         self.hubs.append(hub)

@@ -11,6 +11,7 @@ from orchestra.features.diagnosis.control.exposure.ports import host_port_openin
 from orchestra.features.diagnosis.control.exposure.reach import Nodes
 from orchestra.features.diagnosis.control.permissions import CallerPermissions, listing
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
+from orchestra.features.mesh.control.assigner import assigner_of
 from orchestra.objects import kinds
 from orchestra.objects.components import component_of
 from orchestra.objects.exposure import defaults
@@ -91,6 +92,7 @@ class _Survey:
 
     def __init__(self, sources: InsightSources, masters: MastersInfo) -> None:
         self._hub = sources.hub
+        self._vpn_gateways = sources.vpn_gateways
         self._informers = sources.hub.informers
         self._masters = masters
         self._edge = sources.edge()
@@ -167,14 +169,14 @@ class _Survey:
         kubelets = (
             (it.metadata.name, it.status.daemonEndpoints.kubeletEndpoint.Port) for it in self._node_objects
         )
-        mesh = self._hub.sites.mesh
+        mesh = assigner_of(self._hub).mesh
         return Listeners(
             masters=self._masters.members(),
             proxies=_by_port((node, port) for node, _, port in listening),
             kubelets=_by_port(kubelets),
             image_servers=_by_port(self._hub.image_peers.ports.items()),
             mesh_members=[] if mesh is None else [each.member.name for each in mesh.stored.members],
-            vpn_gateways=self._hub.vpn.nodes,
+            vpn_gateways=self._vpn_gateways(),
             monitored=list(dict.fromkeys(filter(None, map(component_of, services)))),
         )
 

@@ -81,7 +81,7 @@ class CertificateIssuer:
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
         # The namespace that owns each host.
         self._owner_records = RecordStore(self._objects, scope="holders")
-        settings = edge.context.settings.acme
+        settings = edge.acme
         self._orders = None if settings is None else AcmeOrders(edge, settings, self, connect, resolve, dns)
         # The Secrets whose order task is running.
         self._ordering: set[SecretKey] = set()

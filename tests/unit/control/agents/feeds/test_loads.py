@@ -13,6 +13,7 @@ from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.informers import Informers
+from orchestra.master.tree.control_plane import add_feeds
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
@@ -63,6 +64,7 @@ class Leader:
         self.loads, self.informers, self.tasks = PodLoads(objects.clock), Informers(objects), tasks
         recorder = EventRecorder(objects, "agent")
         self.hub = AgentHub(objects, self.informers, Liveness(), recorder, loads=self.loads)
+        add_feeds(self.hub)
         self.news: list[object] = []
         self.loads.subscribe(self.news.append)
 

@@ -13,6 +13,7 @@ from orchestra.control.agents.feeds.policies import SWEEP_SECONDS
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.informers import Informers
+from orchestra.master.tree.control_plane import add_feeds
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, POD
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, discovery, meta
@@ -50,6 +51,7 @@ class Leader:
         self.objects, self.tasks, self.informers = objects, tasks, Informers(objects)
         self.recorder = EventRecorder(objects, "agent")
         self.hub = AgentHub(objects, self.informers, Liveness(), self.recorder)
+        add_feeds(self.hub)
         tasks.start("informers", self.informers.run)
 
     async def connect(self, name):

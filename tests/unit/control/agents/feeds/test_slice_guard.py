@@ -295,7 +295,7 @@ async def test_a_change_costs_only_the_checks_of_the_slices_that_depend_on_it():
         leader = cluster.leader
         await leader.create(*(endpoint_slice(f"tenant/nas-{it}", f"192.168.2.{it}") for it in range(1, 50)))
         assert await cluster.passes(endpoint_slice("tenant/relay", "10.244.1.6"))
-        feed = leader.hub._feed.policies
+        feed = leader.hub.feed.policies
         with mock.patch.object(feed, "owner_of_address", wraps=feed.owner_of_address) as lookups:
             await leader.label(POD, "bank", "lobby", "app=vault")
             assert not await cluster.has_endpoint("relay")

@@ -187,8 +187,10 @@ class Leader:
         self.store = MemoryStore()
         self.objects = ObjectStore(self.store, clock=SystemClock(), rng=random.Random(1))
         self.election, self.hub, self.agents = Election(self.store), None, []
-        settings = ControllerSettings(default_objects=True, acme=acme)
-        self.runner = LeaderRunner(self.election, self.objects, self, "m1", SystemClock(), settings)
+        settings = ControllerSettings(default_objects=True)
+        self.runner = LeaderRunner(
+            self.election, self.objects, self, "m1", SystemClock(), settings, acme=acme
+        )
 
     def serve_agents(self, hub):
         self.hub = hub
