@@ -1,7 +1,7 @@
 """Finds out whether this machine can hold copies of mirrored volumes: the Node condition MirrorsSupported.
 
 Every agent runs this, so it only reads a few files. It starts no program, loads no kernel module, and does
-not import the rest of this package, whose requirements it checks. `features/drbd/hosts.py` checks the
+not import the rest of this package, whose requirements it checks. `orchestra.features.drbd.hosts` checks the
 same on machines without an agent, and installs what is missing.
 """
 
