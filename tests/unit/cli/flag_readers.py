@@ -71,9 +71,11 @@ def words_read_by(command: Command) -> set[str]:
     handler = command.run or command.run_standalone
     passed = [each for each in getattr(handler, "args", ()) if inspect.isfunction(each)]
     handler = getattr(handler, "func", handler)
-    variables = inspect.getclosurevars(handler).nonlocals
-    if "module" in variables:
-        pending = {(f"orchestra.features.compose.commands.{variables['module']}", f"run_{variables['name']}")}
+    if command.name.startswith("compose "):
+        # One function imports the code of every subcommand, each as `run`.
+        wanted = f"run_{command.name.split()[1]}"
+        imports = (each for each in ast.walk(_tree(handler.__module__)) if isinstance(each, ast.ImportFrom))
+        pending = {(str(each.module), wanted) for each in imports if each.names[0].name == wanted}
     else:
         # A lambda names the function that does the work.
         names = (handler.__qualname__.partition(".")[0], *handler.__code__.co_names)
