@@ -15,9 +15,9 @@ from orchestra.apiserver.admission.contract import weight_of
 from orchestra.apiserver.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.apiserver.verbs import patching
 from orchestra.apiserver.verbs.writer import Writer, namespaced_name
-from orchestra.apiserver.writes.chain import WRITE_TRIES_WITHOUT_BACKOFF
 from orchestra.apiserver.writes.commit import conflict_error
 from orchestra.apiserver.writes.operations import CreateWrite, UpdateWrite
+from orchestra.apiserver.writes.retrier import WRITE_TRIES_WITHOUT_BACKOFF
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.generic import lifecycle

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 
 from orchestra.apiserver.options import WriteOptions
 from orchestra.apiserver.reservations import NO_RESERVATIONS
-from orchestra.apiserver.writes.chain import Retrier
 from orchestra.apiserver.writes.commit import Committer, WriteConflict, Written
 from orchestra.apiserver.writes.operations import CreateWrite
+from orchestra.apiserver.writes.retrier import Retrier
 from orchestra.base.clock import Clock
 from orchestra.base.fast_frozen import fast_frozen
 from orchestra.base.units import NS_PER_SECOND

@@ -32,13 +32,7 @@ from orchestra.apiserver.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.apiserver.reservations import ReservationSet
 from orchestra.apiserver.verbs import deleting, patching
 from orchestra.apiserver.verbs.evicting import Evictor
-from orchestra.apiserver.writes.chain import (
-    CREATE_TRIES,
-    WRITE_TRIES_WITHOUT_BACKOFF,
-    FieldManagers,
-    Retrier,
-    WriteChain,
-)
+from orchestra.apiserver.writes.chain import FieldManagers, WriteChain
 from orchestra.apiserver.writes.commit import Committer, conflict_error
 from orchestra.apiserver.writes.operations import (
     AllocateWrite,
@@ -46,6 +40,7 @@ from orchestra.apiserver.writes.operations import (
     DeleteWrite,
     UpdateWrite,
 )
+from orchestra.apiserver.writes.retrier import CREATE_TRIES, WRITE_TRIES_WITHOUT_BACKOFF, Retrier
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes

@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.admission.contract import UPDATE, Plugin
-from orchestra.apiserver.writes.chain import WRITE_TRIES
+from orchestra.apiserver.writes.retrier import WRITE_TRIES
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Conflict
 from orchestra.objects import kinds
