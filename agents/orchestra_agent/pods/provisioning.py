@@ -1,21 +1,23 @@
 """Sets up and releases what a pod's containers need: its directory, tokens, volumes, devices and sandbox."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from orchestra.objects.pods.fencing import needs_lease
+from orchestra.objects.pods.qos import qos_class
 from orchestra.objects.pods.service_accounts import projected_certificates
 from orchestra.pb import core
 from orchestra_agent.node import user_ids
+from orchestra_agent.node.pressure import is_never_evicted
 from orchestra_agent.pod_model.lifecycle import events, resize
+from orchestra_agent.pod_model.lifecycle.events import EVICTED, REJECTED
 from orchestra_agent.pod_model.lifecycle.states import PodState
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 from orchestra_agent.pod_model.spec.devices import uses_devices
 from orchestra_agent.pods.containers.pod_images import PodImages
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.pressure_admission import pressure_failure
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.pods.sandboxes.sandbox import PodSandbox
 from orchestra_agent.volumes.directory import PodDirectory
@@ -27,6 +29,8 @@ from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
 if TYPE_CHECKING:
     from orchestra_agent.pods.certificates import PodCertificates
     from orchestra_agent.pods.devices import PodDevices
+
+_MEMORY_TAINT: Final = "node.kubernetes.io/memory-pressure"
 
 
 class PodProvisioner:
@@ -174,3 +178,30 @@ class PodProvisioner:
         if self.devices is not None:
             await self.devices.release()
         await self._send(events.SandboxClosed())
+
+
+def pressure_failure(pod: core.Pod, conditions: Collection[str]) -> tuple[str, str] | None:
+    """Returns the reason and the message with which the node rejects a pod, or None if it admits the pod.
+
+    The scheduler avoids such a node, but a DaemonSet's pods and pods with `nodeName` still arrive, and could
+    be evicted soon after they start.
+
+    Source: Kubernetes' pkg/kubelet/eviction/eviction_manager.go (Admit).
+
+    A rejected pod fails with that reason and message. `conditions` has the types of the node's pressure
+    conditions that are true, such as DiskPressure.
+    """
+    if not conditions or is_never_evicted(pod):
+        return None
+    if set(conditions) == {"MemoryPressure"}:
+        is_tolerated = any(map(_tolerates_memory_pressure, pod.spec.tolerations))
+        if is_tolerated or qos_class(pod.spec) != "BestEffort":
+            return None
+    # As in the kubelet, the reason is "Evicted" although the pod never ran.
+    return EVICTED, f"{REJECTED}The node had condition: [{' '.join(sorted(conditions))}]. "
+
+
+def _tolerates_memory_pressure(toleration: core.Toleration) -> bool:
+    # The memory-pressure taint has an empty value, so the operator Equal matches only with an empty value.
+    matches_value = toleration.operator == "Exists" or not toleration.value
+    return toleration.key in ("", _MEMORY_TAINT) and toleration.effect in ("", "NoSchedule") and matches_value

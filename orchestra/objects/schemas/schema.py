@@ -1,16 +1,16 @@
 """The entry point of this package: prunes, defaults and validates whole custom objects by their schema."""
 
-from typing import Any
+from typing import Any, Final
 
 from orchestra.base.errors import TooLarge, Violation
 from orchestra.objects.codec import FieldProblem
 from orchestra.objects.schemas.correlation import ABSENT, ChangeDetector, old_field
-from orchestra.objects.schemas.defaulting import ADDED_MAX, Defaulter, TooManyDefaults
 from orchestra.objects.schemas.faults import FAULTS_MAX, FORBIDDEN, RULE_BLOCKING_REASONS, violations_of
 from orchestra.objects.schemas.nodes import Props, SchemaNode, compile_node
 from orchestra.objects.schemas.pruning import Pruner
 from orchestra.objects.schemas.rules import RuleRunner
 from orchestra.objects.schemas.validating import Validator
+from orchestra.objects.schemas.values import normalized
 from orchestra.objects.schemas.work_limit import STEPS_MAX, TooManySteps, ValidationBudget
 
 _TOO_MANY_STEPS = Violation(
@@ -24,6 +24,9 @@ _RULES_SKIPPED = Violation(
     "Invalid value: null: some validation rules were not checked because the object was invalid; "
     "correct the existing errors to complete validation",
 )
+# The total weight of the defaults that one object may receive. A default in a list's items is added to every
+# item, and may itself be a list whose items get defaults, so a small schema could otherwise fill all memory.
+ADDED_MAX: Final = 50_000
 
 
 class CustomSchema:
@@ -75,10 +78,10 @@ class CustomSchema:
         """Fills in defaults after prune(), and returns whether it added any. Raises: TooLarge."""
         if not self.root.has_defaults:
             return False
-        defaulter = Defaulter()
+        defaulter = _Defaulter()
         try:
             defaulter.fill(self.root, obj)
-        except TooManyDefaults:
+        except _TooManyDefaults:
             raise TooLarge(
                 f"the defaults of the schema add more than {ADDED_MAX} values to the object"
             ) from None
@@ -174,3 +177,58 @@ class _Validation:
             node = self._root.properties["status"]
             validator.check(node, obj["status"], link=(None, "status"), old=old_field(old, "status"))
         return validator
+
+
+class _TooManyDefaults(Exception):
+    """The defaults of an object exceed ADDED_MAX."""
+
+
+class _Defaulter:
+    """Adds the defaults to one object, in place."""
+
+    __slots__ = ("_spent", "added_weight")
+
+    def __init__(self) -> None:
+        # The weight of the defaults added so far. It tells the caller whether the object has changed.
+        self.added_weight = 0
+        # What counts toward ADDED_MAX: the added weight, plus a charge for scanning very large schemas.
+        self._spent = 0
+
+    def fill(self, node: SchemaNode, value: Any) -> None:
+        """Adds the defaults of the node's descendants to `value`. Raises: _TooManyDefaults."""
+        if type(value) is dict:
+            defaulted = node.properties_with_defaults
+            # Scanning many properties takes time even if it adds nothing, so every 8 count as a weight of 1.
+            if len(defaulted) > 64:
+                self._spend(len(defaulted) // 8)
+            for key, child in defaulted:
+                item = value.get(key)
+                if item is None:
+                    if child.default is None or (child.nullable and key in value):
+                        continue
+                    item = value[key] = self._copy_default(child)
+                if child.has_defaults:
+                    self.fill(child, item)
+            if node.map_values is not None:
+                self._fill_elements(node.map_values, value, value.items())
+        elif type(value) is list and node.items is not None:
+            self._fill_elements(node.items, value, enumerate(value))
+
+    def _fill_elements(self, node: SchemaNode, container: Any, entries: Any) -> None:
+        """Fills the values of a map or the items of a list. `entries` has (key or index, item)."""
+        for key, item in entries:
+            if item is None and not node.nullable and node.default is not None:
+                item = container[key] = self._copy_default(node)
+            if node.has_defaults:
+                self.fill(node, item)
+
+    def _copy_default(self, node: SchemaNode) -> Any:
+        self.added_weight += node.default_weight
+        self._spend(node.default_weight)
+        # A deep copy, with numbers as Kubernetes stores them.
+        return normalized(node.default)
+
+    def _spend(self, amount: int) -> None:
+        self._spent += amount
+        if self._spent > ADDED_MAX:
+            raise _TooManyDefaults

@@ -8,8 +8,16 @@ from orchestra.objects import intstr
 from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import ENDPOINT_SLICE
-from orchestra.objects.network.published_ports import PENDING_ADVICE, ports_condition, publishes_ports
-from orchestra.objects.network.service_annotations import own_settings_warnings, validate_own_settings
+from orchestra.objects.network.dns_aliases import ALIASES_MAX, DNS_ALIASES, alias_problem, split_aliases
+from orchestra.objects.network.published_ports import (
+    HOST_IP,
+    HOST_PORTS_CLASS,
+    PENDING_ADVICE,
+    PUBLISHED_PORTS_MAX,
+    host_ip_problem,
+    ports_condition,
+    publishes_ports,
+)
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import labels_text
@@ -78,6 +86,7 @@ DOCS = {
     },
 }
 _AFFINITY_SECONDS_DEFAULT = 10_800
+_HOST_IP_PATH = f"metadata.annotations[{HOST_IP}]"
 
 
 class ServiceStrategy(Strategy[core.Service]):
@@ -145,7 +154,7 @@ class ServiceStrategy(Strategy[core.Service]):
 
     def validate(self, errors: FieldErrors, obj: core.Service) -> None:
         validate_service(errors, obj)
-        validate_own_settings(errors, obj)
+        _validate_own_settings(errors, obj)
 
     def validate_update(self, errors: FieldErrors, new: core.Service, old: core.Service) -> None:
         validate_addresses_update(errors, new.spec, old.spec)
@@ -170,7 +179,7 @@ class ServiceStrategy(Strategy[core.Service]):
         validate_service_status(errors, new, old)
 
     def warnings(self, obj: core.Service) -> Iterable[Violation]:
-        return [*service_warnings(obj), *own_settings_warnings(obj)]
+        return [*service_warnings(obj), *_own_settings_warnings(obj)]
 
     def pod_selector(self, obj: core.Service) -> str:
         from orchestra.objects.selectors import selector_from_map
@@ -338,3 +347,31 @@ def endpoints_text(slices: Sequence[discovery.EndpointSlice], port_name: str) ->
 
 
 STRATEGY = ServiceStrategy()
+
+
+def _validate_own_settings(errors: FieldErrors, service: core.Service) -> None:
+    """Checks the annotations DNS_ALIASES and HOST_IP, and the ports of a Service that publishes them."""
+    annotations = service.metadata.annotations
+    if DNS_ALIASES in annotations:
+        path = f"metadata.annotations[{DNS_ALIASES}]"
+        aliases = split_aliases(annotations[DNS_ALIASES])
+        errors.max_items(path, len(aliases), ALIASES_MAX)
+        for alias in aliases[:ALIASES_MAX]:
+            errors.check(path, alias, alias_problem)
+    if HOST_IP in annotations:
+        errors.check(_HOST_IP_PATH, annotations[HOST_IP], host_ip_problem)
+    if publishes_ports(service):
+        errors.max_items("spec.ports", len(service.spec.ports), PUBLISHED_PORTS_MAX)
+        if service.spec.loadBalancerSourceRanges:
+            why = f"the loadBalancerClass {HOST_PORTS_CLASS} cannot enforce it: use {HOST_IP} or a firewall"
+            errors.forbidden("spec.loadBalancerSourceRanges", why)
+        for index, port in enumerate(service.spec.ports):
+            if port.protocol == "SCTP":
+                why = f"the loadBalancerClass {HOST_PORTS_CLASS} supports only TCP and UDP"
+                errors.invalid(f"spec.ports[{index}].protocol", port.protocol, why)
+
+
+def _own_settings_warnings(service: core.Service) -> Iterator[Violation]:
+    """Warns of an annotation that has no effect on this Service."""
+    if HOST_IP in service.metadata.annotations and not publishes_ports(service):
+        yield Violation(_HOST_IP_PATH, f"it is ignored without the loadBalancerClass {HOST_PORTS_CLASS}")

@@ -19,7 +19,7 @@ from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.objects.volumes import claim_names, csi
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta, storage
-from orchestra_agent.volumes.csi.in_use import VolumesInUse
+from orchestra_agent.volumes.csi.context import VolumesInUse
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.faults import Faults, MasterFaults

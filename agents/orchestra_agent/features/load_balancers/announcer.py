@@ -10,12 +10,14 @@ Addresses are packed into 4 or 16 bytes.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Mapping
-from ipaddress import ip_address
-from typing import Final
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from ipaddress import ip_address, ip_network
+from typing import Final, NamedTuple, Self
 
 from orchestra.base.log import get_logger
-from orchestra.linux import netlink
+from orchestra.linux import netlink, rtnetlink
+from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.rtnetlink import (
     ADDRESS_CHANGES,
     LINK_CHANGES,
@@ -27,11 +29,10 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.features.load_balancers.blocks import addresses_in, difference
 from orchestra_agent.features.load_balancers.candidates import announced_addresses, is_candidate
-from orchestra_agent.features.load_balancers.interfaces import Interfaces
 from orchestra_agent.features.load_balancers.service_health import HealthChecks
-from orchestra_agent.features.load_balancers.sites import OtherSites, other_sites
 from orchestra_agent.features.load_balancers.speaker import Speaker, SpeakerStatus
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.frontends import parse_ip
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 log = get_logger("agent.announcer")
@@ -45,6 +46,8 @@ _NO_ENDPOINT: Final = (
     "no node in the network of this address has a working pod network and, if externalTrafficPolicy is "
     "Local, a ready endpoint"
 )
+# The prefix lengths of other sites' networks are unknown. These are the widest usual ones, by IP version.
+_LAN_PREFIX: Final = {4: 16, 6: 64}
 
 
 class Announcer:
@@ -92,7 +95,7 @@ class Announcer:
         self._reported: dict[Link, SpeakerStatus] = {}
         # The error message of each link whose sockets have failed. The next read of interfaces clears it.
         self._failed: dict[Link, str] = {}
-        self._interfaces = Interfaces()
+        self._interfaces = _Interfaces()
         # The subscription to netlink notifications about interfaces; None while there are no addresses.
         self._watch: contextlib.ExitStack | None = None
         # `_read_timer` sets `_read_due`, which makes `run` read the interfaces again.
@@ -186,7 +189,7 @@ class Announcer:
         if not self._read_due:
             return set()
         self._read_due = False
-        before, self._interfaces = self._interfaces, Interfaces.read()
+        before, self._interfaces = self._interfaces, _Interfaces.read()
         failed, self._failed = self._failed, {}
         return set(self._services_of) if failed or before != self._interfaces else set()
 
@@ -313,3 +316,86 @@ class Announcer:
         if (service := self._catalog.service(key)) is not None:
             log.info(message, service="/".join(key))
             self._record(service, RecordEvent(event_type, reason, message, container=""))
+
+
+@dataclass(frozen=True, slots=True)
+class _Interfaces:
+    """A snapshot of the Ethernet networks that the machine is on.
+
+    An address is announced on the Ethernet interface (*link*) whose directly connected network contains it.
+    """
+
+    # Each network with its interface, in the kernel's order of preference: longest prefix, then lowest
+    # metric.
+    networks: tuple[tuple[IpNetwork, Link], ...] = ()
+    # The machine's own addresses in these networks.
+    own: frozenset[Ip] = frozenset()
+
+    @classmethod
+    def read(cls) -> Self:
+        """Reads the current state from the kernel. Raises: OSError."""
+        with rtnetlink.Rtnetlink() as kernel:
+            links = {link.ifindex: link for link in kernel.links() if link.is_ethernet}
+            routes = [route for route in kernel.routes() if not route.to.is_link_local]
+        # The route of a directly connected network has no gateway. Default routes do not count, and neither
+        # do the agents' own routes.
+        networks = tuple(
+            (route.to, links[route.link])
+            for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))
+            if (route.kind, route.table, route.via) == (rtnetlink.UNICAST, rtnetlink.MAIN_TABLE, None)
+            if route.link in links and route.to.prefixlen and route.protocol != rtnetlink.ORCHESTRA_PROTOCOL
+        )
+        # The kernel has a route of the type `local` for each of the machine's own addresses.
+        local = (route.to.network_address for route in routes if route.kind == rtnetlink.LOCAL)
+        return cls(networks, frozenset(ip for ip in local if any(ip in network for network, _ in networks)))
+
+    def link_for(self, address: bytes) -> Link | str:
+        """Returns the interface for an IP address of 4 or 16 bytes, or else why there is none."""
+        ip = ip_address(address)
+        if ip in self.own:
+            return "it is the machine's own address. Take it out of --load-balancer-pool"
+        for network, link in self.networks:
+            if ip in network:
+                return link
+        names = ", ".join(str(network) for network, _ in self.networks[:8]) or "none"
+        return f"it is in none of the machine's Ethernet networks ({names}). Check --load-balancer-pool"
+
+
+class OtherSites(NamedTuple):
+    """What a node has to know about the nodes of other sites.
+
+    An address belongs to the site whose network contains it. If two sites use the same range, it belongs to
+    the one with the oldest node: at the other site, the address may be some other device's.
+    """
+
+    # Whether the node itself has the label node.kubernetes.io/exclude-from-external-load-balancers.
+    is_excluded: bool = False
+    # The machines' own addresses at the other sites.
+    addresses: frozenset[Ip] = frozenset()
+    # Those in overlapping ranges whose nodes are older than all nodes of this site.
+    older: frozenset[Ip] = frozenset()
+
+    def may_announce(self, network: IpNetwork) -> bool:
+        """Whether this node may announce the addresses in one of its machine's networks."""
+        return not self.is_excluded and not any(each in network for each in self.older)
+
+    def may_have(self, ip: Ip) -> bool:
+        """Whether an address that is in none of this machine's networks may be in one of another site."""
+        network = ip_network((ip, _LAN_PREFIX[ip.version]), strict=False)
+        return any(each in network for each in self.addresses)
+
+
+def other_sites(nodes: Collection[wire.NodeNetwork], own: wire.NodeNetwork) -> OtherSites:
+    """Returns the view of the node `own` on all `nodes`."""
+    # Only nodes in overlapping ranges have `created_seconds`.
+    rivals = [each for each in nodes if each.created_seconds and not each.is_excluded_from_load_balancers]
+    own_rank = min(
+        ((each.created_seconds, each.name) for each in rivals if each.site == own.site), default=None
+    )
+    others = [each for each in nodes if each.site != own.site]
+    older = [each for each in rivals if own_rank is not None and (each.created_seconds, each.name) < own_rank]
+    return OtherSites(own.is_excluded_from_load_balancers, _addresses(others), _addresses(older))
+
+
+def _addresses(nodes: Collection[wire.NodeNetwork]) -> frozenset[Ip]:
+    return frozenset(filter(None, (parse_ip(each.own_address or each.address) for each in nodes)))

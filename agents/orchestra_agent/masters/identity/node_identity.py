@@ -26,12 +26,12 @@ from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.base.versions import OLDEST_PEER, is_too_old, too_old_message
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import token_id
 from orchestra_agent.masters.identity.files import IdentityFiles, JoinState
 from orchestra_agent.masters.identity.join_messages import JoinArguments, JoinExitCode
-from orchestra_agent.masters.session.master_release import refuse_if_too_old
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.registration import Registration, boot_time_ns
 from orchestra_agent.node.damaged_files import SUFFIX, move_aside
@@ -47,6 +47,7 @@ log = get_logger("agent.identity")
 # attempt starts a process.
 _JOIN_BACKOFF_MS: Final = (200, 10_000)
 _RENEW_BACKOFF_MS: Final = (100, 30_000)
+_VERSION: Final = "/orchestra.api.v1.Cluster/Version"
 
 
 class MasterClock:
@@ -373,3 +374,23 @@ async def run_join_process(arguments: JoinArguments) -> tuple[int, str]:
         if process.returncode is None:
             process.kill()
     return await process.wait(), output.decode(errors="replace").strip()
+
+
+async def refuse_if_too_old(channel: Channel) -> None:
+    """Raises ConnectionRefusedError if the master is too old, and CallError if it is gone."""
+    release = await channel.announced_release()
+    if release is not None and release >= OLDEST_PEER:
+        return
+    try:
+        answer = await channel.unary_unary(_VERSION)(b"")
+    except CallError as error:
+        if error.code is Code.UNAVAILABLE:
+            raise
+        # The master rejects this caller. The session's own call shows whether that matters.
+        return
+    from google.protobuf.wrappers_pb2 import StringValue
+
+    # The version is the answer's field 1. Its real type would load the messages of all kinds.
+    version = StringValue.FromString(answer).value
+    if is_too_old(version):
+        raise ConnectionRefusedError(too_old_message("the master", version))

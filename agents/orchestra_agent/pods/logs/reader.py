@@ -6,6 +6,7 @@ that rotation keeps the later ones for it (see `RotatingLogFile`).
 """
 
 import asyncio
+import contextlib
 import fcntl
 import os
 from collections.abc import AsyncGenerator, Callable
@@ -13,6 +14,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from orchestra_agent.node.folder_watch import FolderWatch
 from orchestra_agent.pods.logs.files import (
     CHUNK_BYTES,
     LogFailure,
@@ -21,12 +23,15 @@ from orchestra_agent.pods.logs.files import (
     start_of_tail,
 )
 from orchestra_agent.pods.logs.records import TIMESTAMP_BYTES, Renderer
-from orchestra_agent.pods.logs.watch import LogWatch
 
 # The limits of a termination message that is taken from a log. Source: Kubernetes, FallbackToLogsOnError.
 _MESSAGE_LINES_MAX = 80
 _MESSAGE_BYTES_MAX = 2048
 _GAP_NOTICE = b" stderr F [lines are missing here: the log was rotated before they were read]\n"
+# The polling interval, which doubles up to the maximum while nothing is written. Even with inotify, `wait`
+# returns after this interval, so that the caller can check whether the container has exited.
+_RECHECK_S = 0.01
+_RECHECK_MAX_S = 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -229,7 +234,7 @@ async def read_records(
 ) -> AsyncGenerator[tuple[bytes, LogPosition], None]:
     """Like `read_log_with_positions`, but yields whole records as they are in the file, instead of text."""
     reader = _Reader(path, query)
-    watch = LogWatch(path.parent) if query.follow else None
+    watch = _LogWatch(path.parent) if query.follow else None
     try:
         yield b"", reader.position()
         while True:
@@ -249,3 +254,29 @@ async def read_records(
         reader.close()
         if watch is not None:
             watch.close()
+
+
+class _LogWatch:
+    """Watches the directory of a container's logs."""
+
+    def __init__(self, directory: Path) -> None:
+        self._event = asyncio.Event()
+        self._recheck_s = _RECHECK_S
+        self._watch: FolderWatch | None = None
+        with contextlib.suppress(OSError):
+            # This fails if the limit fs.inotify.max_user_instances is reached. `wait` then relies on polling.
+            self._watch = FolderWatch(directory, self._event.set, writes=True)
+
+    async def wait(self) -> None:
+        """Returns when a file in the directory was written, or when the polling interval has passed."""
+        try:
+            async with asyncio.timeout(self._recheck_s):
+                await self._event.wait()
+            self._recheck_s = _RECHECK_S
+        except TimeoutError:
+            self._recheck_s = min(2 * self._recheck_s, _RECHECK_MAX_S)
+        self._event.clear()
+
+    def close(self) -> None:
+        if self._watch is not None:
+            self._watch.close()

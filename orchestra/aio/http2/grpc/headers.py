@@ -10,13 +10,22 @@ from typing import Final, NamedTuple
 from orchestra.aio.http2.errors import ErrorCode, StreamFailure
 from orchestra.aio.http2.grpc.metadata import Metadata, from_fields, to_fields
 from orchestra.aio.http2.grpc.status import BY_HTTP_STATUS, Code, decode_message, encode_message
-from orchestra.aio.http2.grpc.timeouts import decode_timeout, encode_timeout
 from orchestra.aio.http2.hpack import HeaderBlock, encode
 from orchestra.aio.http2.semantics import Field, RequestFields, check_request, response_fields, trailer_fields
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 
 _CONTENT_TYPE: Final = (b"content-type", b"application/grpc")
 _ENCODINGS: Final = (b"gzip", b"deflate")
 _ACCEPT_ENCODING: Final = (b"grpc-accept-encoding", b"identity,deflate,gzip")
+_UNITS_NS: Final = {
+    b"n": 1,
+    b"u": 1_000,
+    b"m": NS_PER_MS,
+    b"S": NS_PER_SECOND,
+    b"M": 60 * NS_PER_SECOND,
+    b"H": 3600 * NS_PER_SECOND,
+}
+_DIGITS_MAX: Final = 8
 
 
 class HttpRejection(NamedTuple):
@@ -240,3 +249,25 @@ def parse_trailers(block: HeaderBlock) -> Trailers:
     if type(found) is not Trailers:
         found = block.parsed = Trailers(block.fields)
     return found
+
+
+def encode_timeout(seconds: float) -> bytes:
+    """Encodes a timeout, rounded up, in the first of milliseconds, seconds and hours that fits."""
+    # `-(-a // b)` divides and rounds up.
+    ms = max(1, -int(-seconds * 1000 // 1))
+    if ms < 10**_DIGITS_MAX:
+        return b"%dm" % ms
+    whole_seconds = -(-ms // 1000)
+    if whole_seconds < 10**_DIGITS_MAX:
+        return b"%dS" % whole_seconds
+    hours = -(-whole_seconds // 3600)
+    return b"%dH" % min(hours, 10**_DIGITS_MAX - 1)
+
+
+def decode_timeout(value: bytes) -> float:
+    """Returns the timeout in seconds. Raises: ValueError."""
+    digits = value[:-1]
+    unit = value[-1:]
+    if not digits.isdigit() or len(digits) > _DIGITS_MAX or unit not in _UNITS_NS:
+        raise ValueError(f"{value!r} is not a timeout")
+    return int(digits) * _UNITS_NS[unit] / NS_PER_SECOND

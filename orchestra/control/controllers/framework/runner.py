@@ -5,20 +5,26 @@ has little left to do when that master is elected.
 """
 
 import asyncio
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Mapping
 from typing import Any, Final, Generic, TypeVar
 
 from orchestra.aio.actor import Actor
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.aio.time_slicing import iterate_time_sliced, yield_if_due
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.apiserver.authors import writing_as
+from orchestra.apiserver.authors import (
+    API_SERVER,
+    CONTROLLER_MANAGER,
+    EXEMPT,
+    Author,
+    controller_author,
+    writing_as,
+)
 from orchestra.apiserver.worker_pool import run_workers
 from orchestra.base.errors import ApiError, Conflict, InternalError, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import Reconciler
-from orchestra.control.controllers.framework.identities import author_of
 from orchestra.control.controllers.framework.writes import is_namespace_terminating
 
 log = get_logger("controllers")
@@ -32,6 +38,50 @@ CONFLICTS_BEFORE_WARNING = 10
 ADMISSION_RETRY_MAX_MS = 10_000
 # The queues of the controllers whose workers run in this process, each with its controller's name.
 RUNNING_QUEUES: Final[dict[WorkQueue[Any], str]] = {}
+# By the controller's name.
+_AUTHORS: Final[Mapping[str, Author]] = {
+    # These controllers bypass admission webhooks and policies, because the recovery from a node's failure
+    # depends on their writes. docs/how-to/webhooks.md lists them.
+    "node-lifecycle": EXEMPT,
+    "taint-eviction": EXEMPT,
+    "endpointslice": EXEMPT,
+    "endpoints": EXEMPT,
+    # Maintains the Service default/kubernetes. It is unrelated to APIService objects.
+    "api-service": EXEMPT,
+    # Only in Orchestra: when the node with a volume's data fails, these switch to a copy on another node.
+    "volume-copies": EXEMPT,
+    "volume-mirrors": EXEMPT,
+    # In Kubernetes, the API server or the cluster's installer makes these writes.
+    "cluster-ip": API_SERVER,
+    "component-endpoints": API_SERVER,
+    "crd-finalizer": API_SERVER,
+    "crd-naming": API_SERVER,
+    "dns-service": API_SERVER,
+    "flow-control": API_SERVER,
+    "ingressclass": API_SERVER,
+    "local-apiservice": API_SERVER,
+    "storageclass": API_SERVER,
+    "system-objects": API_SERVER,
+    # In Kubernetes, a controller manager makes the writes of the controllers below.
+    "serviceaccount-token": CONTROLLER_MANAGER,
+    "attached-volumes": controller_author("attachdetach-controller"),
+    "attributes-class": controller_author("volumeattributesclass-protection-controller"),
+    "certificate-signer": controller_author("certificate-controller"),
+    "clusterrole": controller_author("clusterrole-aggregation-controller"),
+    "daemonset": controller_author("daemon-set-controller"),
+    "garbage-collector": controller_author("generic-garbage-collector"),
+    "horizontal-pod-autoscaler": controller_author("horizontal-pod-autoscaler"),
+    "job-stray-pods": controller_author("job-controller"),
+    "load-balancer": controller_author("service-controller"),
+    "persistentvolume": controller_author("persistent-volume-binder"),
+    "pod-certificate-cleaner": controller_author("podcertificaterequestcleaner"),
+    "pod-garbage-collector": controller_author("pod-garbage-collector"),
+    "published-ports": controller_author("service-controller"),
+    "replicationcontroller": controller_author("replication-controller"),
+    "root-ca-publisher": controller_author("root-ca-cert-publisher"),
+    "serviceaccount": controller_author("service-account-controller"),
+    "serving-bundle": controller_author("kube-apiserver-serving-clustertrustbundle-publisher"),
+}
 
 
 def end_all_delays() -> None:
@@ -89,7 +139,7 @@ class Controller(Actor, Generic[K]):
         if not self._is_prepared:
             await self.prepare()
         self._is_prepared = False
-        author = author_of(self.name)
+        author = _author_of(self.name)
         RUNNING_QUEUES[self.mailbox] = self.name
         try:
             if self._workers > 1:
@@ -164,3 +214,12 @@ class Controller(Actor, Generic[K]):
             log.warning("reconcile failed", controller=self.name, key=key, why=error, wait=wait)
         else:
             log.error("reconcile failed", error, controller=self.name, key=key, wait=wait)
+
+
+def _author_of(name: str) -> Author:
+    """Returns the author of a controller's writes. The default is the service account `NAME-controller`.
+
+    Most controllers have the same user as their counterparts in Kubernetes, so that webhooks and policies
+    that make exceptions for such users keep working.
+    """
+    return _AUTHORS.get(name) or controller_author(f"{name}-controller")

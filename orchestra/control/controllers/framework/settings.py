@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 
 from orchestra.objects.pods.fencing import LEASE_MS, SITE_CUT_TIMEOUT_MS
-from orchestra.security.pki.acme_settings import AcmeSettings
 
 # If only an agent's master has failed, this is enough time for the agent to reconnect.
 _GRACE_MS = 400

@@ -3,23 +3,36 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.apiserver.encoding import UnreadableObject
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.encoding import UnreadableObject, encode_for_storage
+from orchestra.apiserver.options import WriteOptions
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, Invalid, NotFound
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
-from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
+from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches, unless_gone
 from orchestra.control.controllers.storage_migration import plans
-from orchestra.control.controllers.storage_migration.rewriting import rewrite_page
 from orchestra.informers import latest
+from orchestra.objects.copying import copy_of
 from orchestra.objects.definition_status import is_migrating
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, STORAGE_VERSION_MIGRATION, Kind
+from orchestra.objects.kinds import (
+    CUSTOM_RESOURCE_DEFINITION,
+    STORAGE_VERSION_MIGRATION,
+    ApiObject,
+    Kind,
+    api_version_of,
+    name_of,
+)
+from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.storage_version_migration import RUNNING, has_condition, resource_of
 from orchestra.objects.times import ns_of
 from orchestra.pb.apiextensions import CustomResourceDefinition
 from orchestra.pb.storagemigration import StorageVersionMigration as Migration
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Put, Range
 
 _BY_RESOURCE: Final = "resource"
 # The pause after each write, which limits a migration to 200 writes a second.
@@ -30,6 +43,8 @@ _DEFINITION_WAIT_NS: Final = 60 * NS_PER_SECOND
 # These errors fail a migration. Others, such as that of an unreachable conversion webhook, are retried.
 _PERMANENT_ERRORS: Final = (BadRequest, Forbidden, Invalid, NotFound, UnreadableObject)
 _ERROR_LENGTH_MAX: Final = 2000
+_PAGE_OBJECTS: Final = 32
+_CONCURRENT_WRITES: Final = 4
 
 
 @dataclass(slots=True)
@@ -129,7 +144,7 @@ class MigrationsReconciler:
         if scan is None or scan.uid != migration.metadata.uid or scan.kind is not kind:
             scan = self._scans[key] = _Scan(migration.metadata.uid, kind, kind.prefix.encode(), now_ns)
         try:
-            page = await rewrite_page(
+            page = await _rewrite_page(
                 self._objects, kind, scan.next_key, int(migration.status.resourceVersion)
             )
         except _PERMANENT_ERRORS as error:
@@ -175,3 +190,80 @@ class MigrationsReconciler:
 
 def _states(migration: Migration) -> list[tuple[str, str]]:
     return [(each.type, each.status) for each in migration.status.conditions]
+
+
+class Page(NamedTuple):
+    """The outcome of one page."""
+
+    # Where the next page begins, or None after the last page.
+    next_key: bytes | None
+    # The number of objects on later pages.
+    remaining: int
+    writes: int
+
+
+async def _rewrite_page(objects: ObjectStore, kind: Kind, start_key: bytes, start_revision: int) -> Page:
+    """Migrates the objects from `start_key` on. `start_revision` is the store's when the migration began.
+
+    Raises: ApiError, whose message names the object.
+    """
+    found = await objects.guarded_store.range(
+        Range(start_key, prefix_end(kind.prefix.encode()), limit=_PAGE_OBJECTS)
+    )
+    writes = await run_in_batches(
+        (partial(_rewrite, objects, kind, kv, start_revision) for kv in found.kvs), _CONCURRENT_WRITES
+    )
+    return Page(found.kvs[-1].key + b"\0" if found.more else None, found.count - len(found.kvs), sum(writes))
+
+
+async def _rewrite(objects: ObjectStore, kind: Kind, kv: KeyValue, start_revision: int) -> bool:
+    """Returns whether the object needed a write."""
+    await yield_if_due()
+    obj = objects.decoder.decode(kind, kv)
+    is_old = kv.mod_revision <= start_revision
+    if kind.is_built_in:
+        return is_old and await _encode_again(objects, kind, kv, obj)
+    definition = objects.kinds.definition(kind)
+    if definition is None:
+        raise NotFound(f"the definition of {kind.resource} has been deleted")
+    # Even a new write may be in an old version: a controller that changes only metadata does not convert.
+    if not is_old and api_version_of(obj) == definition.storage.api_version:
+        return False
+    await _convert(objects, kind, obj, definition.storage)
+    if is_old and objects.encrypts(kind):
+        await _encode_again(objects, kind, kv, obj)
+    return True
+
+
+async def _encode_again(objects: ObjectStore, kind: Kind, kv: KeyValue, obj: ApiObject) -> bool:
+    """Stores the same object in today's encoding and under the newest key. Returns whether that was needed.
+
+    It bypasses the write chain, whose new defaults could change a pod template and so restart its pods.
+    """
+    value = encode_for_storage(copy_of(obj))
+    if value == kv.value and not objects.encrypts(kind):
+        return False
+    # If the comparison fails, another writer has done the same.
+    unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
+    await objects.guarded_store.commit([unchanged], [Put(kv.key, value, kv.lease)])
+    return True
+
+
+async def _convert(objects: ObjectStore, kind: Kind, obj: ApiObject, storage: Resource) -> None:
+    """Updates a custom object without a change, which stores it in the storage version and its schema."""
+    metadata = obj.metadata
+    try:
+        await objects.mutate(
+            kind,
+            metadata.namespace,
+            metadata.name,
+            lambda _: True,
+            write_options=WriteOptions(resource=storage),
+        )
+    except ApiError as error:
+        is_deleted = isinstance(error, NotFound) and (error.kind, error.name) == (
+            kind.resource,
+            metadata.name,
+        )
+        if not is_deleted:
+            raise type(error)(f"{name_of(obj)}: {error.message}") from error

@@ -3,10 +3,11 @@
 import asyncio
 import os
 import posixpath
+import stat
 import tarfile
 import tempfile
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Final, TypedDict
 
@@ -16,13 +17,15 @@ from orchestra.base.system.portability import IS_WINDOWS, file_name_for
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.pods.archives import unpack
 from orchestra.cli.pods.blocking_streams import thread_safe_warn
+from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
-from orchestra.features.backups.commands import print_restores as printing
+from orchestra.features.backups.commands.print_report import time_text
 from orchestra.features.backups.commands.stored_backups import parse_moment
+from orchestra.objects.printers.ages import human_duration
 from orchestra.pb import recovery_v1_pb2 as pb
 
 # The name in the archive of `Recovery.Read`.
@@ -30,6 +33,7 @@ _TOP: Final = "restored"
 _WHOLE_SOURCE_FLAGS: Final = ("to", "to-namespace", "storage-class", "allow-empty", "force")
 _PROGRESS_SECONDS: Final = 3.0
 _CANCEL_SECONDS: Final = 5.0
+Table = tuple[Sequence[str], list[list[str]]]
 
 
 class _Selection(TypedDict):
@@ -60,14 +64,14 @@ async def list_backups(session: Session) -> int:
     session.warn_all(map(printable, listing.notes))
     now = session.now_ns() // NS_PER_SECOND
     if options.output:
-        session.write(FORMATTERS[options.output](printing.listing_data(listing)))
+        session.write(FORMATTERS[options.output](_listing_data(listing)))
         return 0
     if selection["path"]:
-        columns, rows = printing.file_table(listing)
+        columns, rows = _file_table(listing)
     elif selection["name"]:
-        columns, rows = printing.version_table(listing, now)
+        columns, rows = _version_table(listing, now)
     else:
-        columns, rows = printing.source_table(listing)
+        columns, rows = _source_table(listing)
     if rows:
         session.write(plain_table(columns, rows, headers=not options.no_headers))
     else:
@@ -104,7 +108,7 @@ async def restore(session: Session) -> int:
         for line in run.lines:
             text = "\n".join(map(printable, line.text.splitlines()))
             (session.warn if line.is_remark else session.print_line)(text)
-        step = printing.step_text(run.step)
+        step = _step_text(run.step)
         if step and step != shown and time.monotonic() > shown_at + _PROGRESS_SECONDS:
             shown = step
             shown_at = time.monotonic()
@@ -208,3 +212,91 @@ async def _download(session: Session, selection: _Selection, output: str) -> Non
             raise OrchestraError("that is neither a file nor a folder")
         rename_exclusively(draft, target)
     session.print_line(printable(f"Saved {os.fsencode(target).decode(errors='backslashreplace')}"))
+
+
+def _step_text(step: pb.Step) -> str:
+    text = printable(step.text)
+    if step.total_bytes:
+        return f"{text}: {size_text(step.done_bytes)} of {size_text(step.total_bytes)}"
+    return text
+
+
+def _source_table(listing: pb.Listing) -> Table:
+    rows = []
+    for source in listing.sources:
+        versions = source.versions
+        chosen = next((each for each in versions if each.is_chosen), versions[-1])
+        names = source.namespace, printable(source.title), source.type
+        times = time_text(versions[0].taken), time_text(chosen.taken)
+        rows.append([*names, str(len(versions)), *times, size_text(chosen.size)])
+    return ("NAMESPACE", "NAME", "TYPE", "BACKUPS", "OLDEST", "LAST GOOD", "SIZE"), rows
+
+
+def _version_table(listing: pb.Listing, now: int) -> Table:
+    rows = [
+        [
+            source.namespace,
+            printable(source.title),
+            time_text(each.taken),
+            human_duration(max(now - each.taken, 0)),
+            size_text(each.size),
+            each.series,
+            f"{each.state} (chosen)" if each.is_chosen else each.state,
+        ]
+        for source in listing.sources
+        for each in source.versions
+    ]
+    return ("NAMESPACE", "NAME", "TAKEN", "AGE", "SIZE", "SERIES", "STATE"), rows
+
+
+def _file_table(listing: pb.Listing) -> Table:
+    rows = [
+        [
+            printable(source.title),
+            time_text(version.taken),
+            stat.filemode(file.mode),
+            size_text(file.size) if stat.S_ISREG(file.mode) else "-",
+            time_text(file.modified),
+            printable(_path_text(file)) + ("/" if stat.S_ISDIR(file.mode) else ""),
+        ]
+        for source in listing.sources
+        for version in source.versions
+        for file in version.files
+    ]
+    return ("NAME", "BACKUP", "MODE", "SIZE", "MODIFIED", "PATH"), rows
+
+
+def _path_text(file: pb.File) -> str:
+    return file.path.decode(errors="backslashreplace")
+
+
+def _listing_data(listing: pb.Listing) -> dict[str, object]:
+    """Returns a listing for JSON and YAML."""
+    items = [
+        {
+            **{name: getattr(source, name) for name in ("namespace", "name", "title", "type")},
+            "backups": list(map(_version_data, source.versions)),
+        }
+        for source in listing.sources
+    ]
+    return {"items": items}
+
+
+def _version_data(version: pb.Version) -> dict[str, object]:
+    files = [
+        {
+            "path": _path_text(each),
+            "mode": stat.filemode(each.mode),
+            "size": each.size,
+            "modified": time_text(each.modified),
+        }
+        for each in version.files
+    ]
+    return {
+        "taken": time_text(version.taken),
+        "series": version.series,
+        "size": version.size,
+        "state": version.state,
+        "chosen": version.is_chosen,
+        **({"files": files} if files else {}),
+    }

@@ -48,7 +48,7 @@ class Member:
     options: ContainerOptions = field(default_factory=ContainerOptions)
     # The variables that stand for substituted words (see `container/substituted.py`).
     hidden: dict[str, bytes] = field(default_factory=dict)
-    # The paths of its unsaved volumes (see `data/anonymous.py`).
+    # The paths of its unsaved volumes (see `mounts.py`).
     unsaved_volumes: set[str] = field(default_factory=set)
 
     @property

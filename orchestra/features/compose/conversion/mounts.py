@@ -15,7 +15,6 @@ from orchestra.features.compose.conversion.binds import (
 from orchestra.features.compose.conversion.claims import Claims
 from orchestra.features.compose.conversion.container.secrets_and_configs import mount_secrets_and_configs
 from orchestra.features.compose.conversion.context import Context
-from orchestra.features.compose.conversion.data.anonymous import is_unsaved, normalize_target
 from orchestra.features.compose.conversion.docker_api.socket_mounts import (
     DEFAULT_PATH,
     mount_socket,
@@ -30,13 +29,14 @@ from orchestra.features.compose.conversion.unapplied import refuse
 from orchestra.features.compose.model import Mount
 from orchestra.features.compose.project import KeyPath
 from orchestra.objects.volumes.backups import EXCLUDE, entries_of, pattern_below, settings_of
+from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.replica_claims import (
     FROM_IMAGE,
     AnonymousVolume,
     anonymous_volume_of,
     default_claim_name,
 )
-from orchestra.pb import core, meta
+from orchestra.pb import batch, core, meta
 
 # Like containerd, a node ignores an image's VOLUMEs in these folders.
 _KERNEL_FOLDERS: Final = ("/proc/", "/sys/", "/dev/")
@@ -116,7 +116,7 @@ class _Mounts:
                     mount["read_only"] = mount.get("read_only", False) or text.endswith(":ro")
                     entries[target] = entry._replace(mount=mount)
         for index, mount in enumerate(member.service.get("volumes", ())):
-            target = normalize_target(mount.get("target", ""))
+            target = _normalize_target(mount.get("target", ""))
             if target == "/":
                 self._context.error(
                     member.path("volumes", index), "needs a path in the container other than /"
@@ -141,7 +141,7 @@ class _Mounts:
             volumes = filter(None, map(anonymous_volume_of, claims))
             targets = {each.target for each in volumes if each.service == member.name}
         else:
-            targets = set(map(normalize_target, facts.volumes))
+            targets = set(map(_normalize_target, facts.volumes))
         return sorted(each for each in targets - covered - {"/"} if not each.startswith(_KERNEL_FOLDERS))
 
     def _as_bind_mount(self, member: Member, target: str, entry: _Entry) -> BindMount | None:
@@ -394,3 +394,30 @@ def _mount(
         readOnly=entry.mount.get("read_only") or None,
         subPath=None if sub_path == "." else sub_path,
     )
+
+
+def _normalize_target(target: str) -> str:
+    return posixpath.normpath("/" + target.lstrip("/"))
+
+
+def is_unsaved(
+    context: Context, member: Member, target: str, *, is_from_image: bool, is_global: bool
+) -> bool:
+    """Whether a service's deployed pods have a volume at `target` that new pods could not mount again.
+
+    Each replica has its own claim, which every update mounts again, as Docker Compose does. An *unsaved*
+    volume lies in its pod, because an earlier release has deployed that, or because the service runs on every
+    node.
+    """
+    deployed = context.deployed_container(member.name)
+    if deployed is None or member.name in context.target.renewed_services:
+        return False
+    workload = context.deployed_workload(member.name)
+    if isinstance(workload, batch.Job) and jobs.true_condition(workload.status, jobs.COMPLETE):
+        return False
+    source = context.deployed_volume(member.name, target)
+    if source is not None:
+        return source.HasField("emptyDir") or (is_global and source.HasField("persistentVolumeClaim"))
+    facts = context.target.images.get(deployed[0].image)
+    # An unknown earlier version of the image probably has the same VOLUMEs.
+    return is_from_image if facts is None else target in map(_normalize_target, facts.volumes)

@@ -11,10 +11,9 @@ from dataclasses import dataclass
 from orchestra.features.compose.loading.context import LoadContext, suggestion
 from orchestra.features.compose.loading.defaults import set_defaults
 from orchestra.features.compose.loading.env_files import read_variables
-from orchestra.features.compose.loading.host_paths import resolve_paths
 from orchestra.features.compose.loading.interpolation import interpolate_tree, lookup_in
 from orchestra.features.compose.loading.merging import apply_resets, merge, without_replaced_items
-from orchestra.features.compose.loading.nodes import count_copy_against_limits
+from orchestra.features.compose.loading.nodes import count_copy_against_limits, rewrite
 from orchestra.features.compose.loading.schema import EXTENDS, INCLUDES
 from orchestra.features.compose.loading.short_syntax import expand_short_syntax
 from orchestra.features.compose.loading.value_types import Decoding, ValueType
@@ -30,6 +29,7 @@ _VARIABLES_PER_VALUE = 10
 _VALUES_PER_DOCUMENT = 25
 _INCLUDED_KEYS = ("services", "volumes", "networks", "secrets", "configs", "models")
 _REMOTE_FILE = re.compile(r"[a-z][a-z+]+://|git@")
+_REMOTE_PREFIXES = ("service:", "github.com/", "git@")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class Composer:
                 tree = self._apply_includes(self._expand(document), document.resets, file.path)
                 tree = self._apply_extends(tree, document.resets, file.path)
                 root = self._merge_document(root, tree, document.resets)
-        root = resolve_paths(context, set_defaults(context, root, self._environment), self._directory)
+        root = _resolve_paths(context, set_defaults(context, root, self._environment), self._directory)
         for kind in ("secrets", "configs"):
             for resource in root.member(kind).members.values():
                 name = resource.member("environment").text
@@ -223,6 +223,60 @@ class Composer:
                 resets = document.resets
                 root = self._merge_document(root, self._expand(document), resets)
             directory = context.paths.parent(file)
-            services = resolve_paths(context, root, directory).member("services").members
+            services = _resolve_paths(context, root, directory).member("services").members
             self._extended_files[file] = _ServiceScope(file, directory, dict(services), resets)
         return self._extended_files[file]
+
+
+def _resolve_paths(context: LoadContext, root: TreeNode, directory: str) -> TreeNode:
+    """Returns a tree in which the paths of this machine are absolute.
+
+    They are relative to the project's directory for the main file and its overrides, and to a file's own
+    directory if it is included or extended.
+    """
+
+    def host_path(node: TreeNode, path: KeyPath) -> TreeNode:
+        if node.text is None:
+            return node
+        context.count_against_limits(node.location, characters=len(directory))
+        resolved = context.paths.on_host(node.text, directory)
+        if resolved != node.text:
+            context.relative_paths[resolved] = node.text
+        return node.derive(resolved)
+
+    def build_context(node: TreeNode, path: KeyPath) -> TreeNode:
+        text = node.text or ""
+        return node if "://" in text or text.startswith(_REMOTE_PREFIXES) else host_path(node, path)
+
+    def watched_path(node: TreeNode, path: KeyPath) -> TreeNode:
+        return host_path(node, path) if node.text else node
+
+    def mount(node: TreeNode, path: KeyPath) -> TreeNode:
+        if node.member("type").text != "bind" or "source" not in node.members:
+            return node
+        return node.with_members({"source": host_path(node.member("source"), path)})
+
+    def volume(node: TreeNode, path: KeyPath) -> TreeNode:
+        """Resolves the directory of a named volume that is really a bind mount."""
+        options = node.member("driver_opts")
+        is_bind = node.member("driver").text == "local" and options.member("o").text == "bind"
+        if not is_bind or "device" not in options.members:
+            return node
+        device = host_path(options.member("device"), path)
+        return node.with_members({"driver_opts": options.with_members({"device": device})})
+
+    resolvers = {
+        "services.*.build.context": build_context,
+        "services.*.build.additional_contexts.*": build_context,
+        "services.*.build.ssh.*": host_path,
+        "services.*.develop.watch.[].path": watched_path,
+        "services.*.env_file.[].path": host_path,
+        "services.*.label_file.[]": host_path,
+        "services.*.volumes.[]": mount,
+        "configs.*.file": host_path,
+        "secrets.*.file": host_path,
+        "volumes.*": volume,
+    }
+    for pattern, resolve in resolvers.items():
+        root = rewrite(context, root, pattern, resolve)
+    return root

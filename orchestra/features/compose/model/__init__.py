@@ -26,7 +26,6 @@ from orchestra.features.compose.model.common import (
     Ulimit,
 )
 from orchestra.features.compose.model.deploy import Deploy
-from orchestra.features.compose.model.develop import Develop
 
 
 class BlockDeviceWeight(TypedDict):
@@ -170,13 +169,27 @@ class Mount(TypedDict, total=False):
     image: ImageOptions
 
 
+class _WatchRule(TypedDict, total=False):
+    path: Required[str]
+    action: Required[str]
+    target: str
+    exec: Hook
+    include: list[str]
+    ignore: list[str]
+    initial_sync: bool
+
+
+class _Develop(TypedDict, total=False):
+    watch: list[_WatchRule]
+
+
 class Service(TypedDict, total=False):
     profiles: list[str]
     annotations: dict[str, str]
     # It may be false.
     attach: bool
     build: Build
-    develop: Develop
+    develop: _Develop
     blkio_config: BlockIo
     cap_add: list[str]
     cap_drop: list[str]

@@ -1,7 +1,7 @@
 """Runs the gRPC service Insight on the leader. Every master forwards its calls here."""
 
 import asyncio
-from collections import OrderedDict
+from collections import OrderedDict, defaultdict
 from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Final
 
@@ -9,7 +9,7 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest
-from orchestra.features.diagnosis.control.claim_usage import claim_usage
+from orchestra.control.agents.hub import AgentHub
 from orchestra.features.diagnosis.control.history.queries import query_history
 from orchestra.features.diagnosis.control.history.recorder import TimelineRecorder
 from orchestra.features.diagnosis.control.history.sampler import UsageSampler
@@ -18,6 +18,7 @@ from orchestra.features.diagnosis.control.overview import overview
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
+from orchestra.objects import kinds, volumes
 from orchestra.objects.findings.finding import NOTIFICATION_SECRET_TYPE
 from orchestra.objects.kinds import LEASE, SECRET
 from orchestra.objects.nodes import LEASE_NAMESPACE
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
 _ADVICE_SECONDS: Final = 20.0
 _ADVICE_CACHE_ENTRIES_MAX: Final = 64
 _SYSTEM_NAMESPACE: Final = "kube-system"
+CLAIMS_MAX: Final = 100
 
 
 def _is_destination(secret: core.Secret) -> bool:
@@ -211,3 +213,48 @@ class InsightLeader:
             if len(self._advice) > _ADVICE_CACHE_ENTRIES_MAX:
                 self._advice.popitem(last=False)
         return cached[1]
+
+
+async def claim_usage(hub: AgentHub, request: pb.ClaimsRequest) -> pb.ClaimsResponse:
+    """Returns the usage of the requested claims that are measured. Raises: BadRequest, Forbidden.
+
+    The leader passes the question on to the agents of the nodes that hold the volumes, and stores nothing.
+    Only volumes of Orchestra's built-in provisioner are measured.
+    """
+    if len(request.claims) > CLAIMS_MAX:
+        raise BadRequest(f"a request names at most {CLAIMS_MAX} claims")
+    kind = kinds.PERSISTENT_VOLUME_CLAIM
+    # By node and then by the name of the volume, the entry of the response, which still lacks the usage.
+    wanted: defaultdict[str, dict[str, pb.ClaimUsage]] = defaultdict(dict)
+    for key in request.claims:
+        namespace, _, name = key.partition("/")
+        if not namespace or not name:
+            raise BadRequest("name each claim as NAMESPACE/NAME")
+        await CALLER.get().require(Attributes("get", kind.group, kind.plural, namespace, name))
+        claim = hub.informers.find(kind, namespace, name)
+        if claim is None:
+            continue
+        volume = hub.informers.find(kinds.PERSISTENT_VOLUME, "", claim.spec.volumeName)
+        if volume is not None and volumes.are_bound(claim, volume):
+            is_unlimited = volumes.has_unlimited_size(volume)
+            size_bytes = 0 if is_unlimited else volumes.storage_bytes(volume.spec.capacity)
+            # The node is "" for a volume that is not provisioned. No agent has that name.
+            node = volumes.node_of(volume)
+            wanted[node][volume.metadata.name] = pb.ClaimUsage(claim=key, size_bytes=size_bytes)
+    answers = await asyncio.gather(*(_ask_node(hub, node, entries) for node, entries in wanted.items()))
+    return pb.ClaimsResponse(claims=[entry for answer in answers for entry in answer])
+
+
+async def _ask_node(hub: AgentHub, node: str, entries: dict[str, pb.ClaimUsage]) -> list[pb.ClaimUsage]:
+    """Fills in and returns those of `entries`, keyed by volume name, that the node's agent reports."""
+    session = hub.session(node)
+    report = None if session is None else await hub.usage_queries.ask_volumes(session, entries)
+    if report is None:
+        return []
+    measured = []
+    for usage in report.volumes:
+        if (entry := entries.pop(usage.name, None)) is not None:
+            entry.used_bytes = usage.used_bytes
+            entry.available_bytes = usage.available_bytes
+            measured.append(entry)
+    return measured

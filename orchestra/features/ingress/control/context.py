@@ -8,29 +8,34 @@ carries one entry of the table: a front, a certificate, or a host name with the 
 """
 
 import asyncio
+import ssl
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final, Generic, ParamSpec
 
 from orchestra.aio.actor import Actor
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.control.agents.feeds.routes import RouteFeed
-from orchestra.control.controllers.framework.contract import ControllerContext, Key
+from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.home.tracker import Home
 from orchestra.features.ingress.control.away_feed import AwayFeed
 from orchestra.features.ingress.control.front_services import FrontServices
 from orchestra.features.ingress.control.proxies import Proxies
-from orchestra.features.ingress.control.proxy_options import follow_proxy_options
 from orchestra.features.ingress.control.route_table import EntryChange, RouteTable, entry_removal
 from orchestra.features.ingress.control.tls_secrets import TlsSecrets
-from orchestra.informers import Informer
-from orchestra.objects.kinds import NODE, SECRET
+from orchestra.features.ingress.model.annotations.global_settings import CONFIG_MAP_KEY
+from orchestra.features.ingress.model.annotations.parsing import parse_proxy_options
+from orchestra.informers import Informer, latest
+from orchestra.objects.kinds import CONFIG_MAP, NODE, SECRET
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
 from orchestra.security.pki.acme_settings import AcmeSettings
 
 P = ParamSpec("P")
 
 # Limits the entries plus their rules in one `take_changes` call, so that it blocks only for milliseconds.
 _WORK_PER_STEP: Final = 1000
+# The most events for one version of the ConfigMap.
+_WARNINGS_MAX = 20
 
 
 class CallbackSignal(Generic[P]):
@@ -98,7 +103,7 @@ class Edge(Actor):
         # The table that each restricted node has been sent, in place of the whole one.
         self._sent_away: dict[str, dict[Hashable, bytes]] = {}
         self.table = RouteTable(self._table_changed, self.rejections_changed)
-        follow_proxy_options(context, self.table)
+        _follow_proxy_options(context, self.table)
         nodes = context.informers.of(NODE)
         self.proxies = Proxies(
             nodes, feed, self._selection_changed, self.front_status_changed, self.rejections_changed
@@ -220,3 +225,39 @@ class Edge(Actor):
             sent = self._sent_away.pop(node, {}) or self._snapshot()
             if (outbox := self._feed.outbox(node)) is not None:
                 outbox.push_all(_removals(reversed(sent)))
+
+
+def _has_cipher(ciphers: str) -> bool:
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).set_ciphers(ciphers)
+    except ssl.SSLError:
+        return False
+    return True
+
+
+def _follow_proxy_options(context: ControllerContext, table: RouteTable) -> None:
+    """Keeps the table's options up to date, and records an event for each setting that has a problem.
+
+    The settings are in a ConfigMap, and hold for Ingresses and Gateways alike.
+    """
+    config_maps = context.informers.of(CONFIG_MAP)
+    recorder = context.recorder("ingress-controller")
+
+    def apply(config_map: core.ConfigMap | None) -> None:
+        options, warnings = parse_proxy_options(config_map.data if config_map is not None else {})
+        if options.tls.ciphers and not _has_cipher(options.tls.ciphers):
+            warnings.insert(
+                0, "Orchestra ignores the setting ssl-ciphers, which names no cipher that OpenSSL has"
+            )
+            options.tls.ciphers = ""
+        table.set_proxy_options(options)
+        if config_map is not None:
+            for warning in warnings[:_WARNINGS_MAX]:
+                recorder.record(config_map, "Warning", "InvalidSetting", warning)
+
+    def config_map_changed(old: core.ConfigMap | None, new: core.ConfigMap | None) -> None:
+        if key_of(latest(old, new)) == CONFIG_MAP_KEY:
+            apply(new)
+
+    config_maps.subscribe(config_map_changed)
+    apply(config_maps.get(*CONFIG_MAP_KEY))

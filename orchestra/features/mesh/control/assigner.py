@@ -7,6 +7,7 @@ its own, and no agent learns of a node before that node has its site.
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from ipaddress import ip_network
 from itertools import chain, repeat
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -20,7 +21,7 @@ from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.nodes.registration import WriteSite, no_site
 from orchestra.control.agents.nodes.site_placement import SitePlacement
 from orchestra.control.agents.session import AgentSession
-from orchestra.features.mesh.control import open_nat, placement
+from orchestra.features.mesh.control import placement
 from orchestra.features.mesh.control.placement import Location
 from orchestra.features.mesh.control.topology import Topology
 from orchestra.informers import latest
@@ -28,6 +29,7 @@ from orchestra.objects.exposure.nodes import GUEST_NAT, OPEN_NAT
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import KUBERNETES
+from orchestra.objects.network.sites import is_private, is_public
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
@@ -45,6 +47,10 @@ _NO_NETWORK: Final = (
     "the agent has a loopback address, as behind a tunnel, so nothing shows where its machine is: give it "
     "that machine's own IP address as --address"
 )
+# A LAN in this range is a home, even if its router forwards all ports to one machine.
+_HOME_RANGE: Final = ip_network("192.168.0.0/16")
+# A new node's registration waits this long.
+_CONNECT_SECONDS: Final = 1.0
 
 
 def _read_boot_id() -> str:
@@ -182,7 +188,7 @@ class SiteAssigner(Topology, SitePlacement):
     async def _examine_nat(self, session: AgentSession, register: agent.Register, masters: set[str]) -> None:
         """Sets `has_open_nat`, for a new node before it gets a pod. A firewall may also be opened later."""
         seen = self._observe(session, register.uplink, masters)
-        address = open_nat.address_to_try(seen, session.arrival)
+        address = address_to_try(seen, session.arrival)
         node = self.nodes.get("", session.node)
         is_known = seen.nat or (node is not None and placement.location_of(node).nat)
         if is_known or not (address and 0 < register.kubelet_port < 1 << 16):
@@ -190,7 +196,7 @@ class SiteAssigner(Topology, SitePlacement):
         # A node that is the router of others would answer in their place.
         if any(each.interface.startswith(f"{address}/") for _, each in self.index.machines.values()):
             return
-        is_open = partial(open_nat.accepts_connection, address, register.kubelet_port)
+        is_open = partial(accepts_connection, address, register.kubelet_port)
 
         async def keep_trying() -> None:
             for seconds in chain(_FIRST_NAT_PAUSES_SECONDS, repeat(_NAT_PAUSE_SECONDS)):
@@ -334,3 +340,28 @@ def _site_after(node: core.Node | None, location: Location) -> str:
         return location.site
     site = placement.site_of(node)
     return location.site if site == placement.location_of(node).site else site
+
+
+def address_to_try(seen: Location, arrival: Arrival) -> str:
+    """Returns the public IPv4 address that may stand for a machine, or "" if nothing needs to be tried.
+
+    A machine behind a cloud's 1:1 NAT is open to the internet, but its connections look like those from a
+    home. A home's router passes on only the ports that its owner has chosen, so the leader tries the agent's
+    own kubelet port at the address from which the agent's session comes.
+    """
+    own = seen.address
+    if own is None or own.version != 4 or own.is_loopback or not is_private(own) or own in _HOME_RANGE:
+        return ""
+    # An agent on a master's machine has that master's address.
+    public = seen.masters if arrival.is_local else seen.public
+    return public if is_public(public) and ":" not in public and not seen.endpoint else ""
+
+
+async def accepts_connection(address: str, port: int) -> bool:
+    try:
+        async with asyncio.timeout(_CONNECT_SECONDS):
+            transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, address, port)
+    except OSError:
+        return False
+    transport.close()
+    return True

@@ -1,6 +1,6 @@
 """The volume copy controller: moves, snapshots, restores, replicates and fails over volumes.
 
-`plans.copies` decides the next step of a volume, and defines the terms. This module carries the step out: it
+`plans` decides the next step of a volume, and defines the terms. This module carries the step out: it
 writes the record, deletes pods, or has agents run copy commands.
 
 For a replicated volume, the controller also maintains two *status annotations*: how current the replica is,

@@ -6,10 +6,9 @@ Unlike in Kubernetes, a container may have no image: it then runs a program from
 from collections.abc import Mapping
 
 from orchestra.objects import names
-from orchestra.objects.validation.pod.environment import validate_environment
+from orchestra.objects.validation.pod.downward_api import validate_field_ref, validate_resource_field_ref
 from orchestra.objects.validation.pod.probes import validate_lifecycle, validate_probes
 from orchestra.objects.validation.pod.resources import validate_claims, validate_resources
-from orchestra.objects.validation.pod.restart_policy import validate_restart_policy
 from orchestra.objects.validation.pod.security_context import validate_container_security
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
@@ -19,6 +18,12 @@ PULL_POLICIES = ("Always", "IfNotPresent", "Never")
 _TERMINATION_MESSAGE_POLICIES = ("File", "FallbackToLogsOnError")
 _PROPAGATION_MODES = ("Bidirectional", "HostToContainer", "None")
 _RECURSIVE_READ_ONLY_MODES = ("Disabled", "Enabled", "IfPossible")
+_POLICIES = ("Always", "OnFailure", "Never")
+_ACTIONS = ("Restart", "RestartAllContainers")
+_OPERATORS = ("In", "NotIn")
+_RULES_MAX = 20
+_EXIT_CODES_MAX = 255
+_SOURCES = "`fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"
 
 
 def validate_container(
@@ -36,7 +41,7 @@ def validate_container(
     """
     _validate_image_and_command(errors, container, path)
     validate_ports(errors, container, path)
-    validate_environment(errors, container, path, volumes)
+    _validate_environment(errors, container, path, volumes)
     _validate_mounts(errors, container, path, volumes)
     if container.volumeDevices:
         _validate_volume_devices(errors, container, path, volumes)
@@ -49,7 +54,7 @@ def validate_container(
     if container.HasField("securityContext"):
         validate_container_security(errors, container.securityContext, f"{path}.securityContext", spec)
     is_sidecar = is_init and container.restartPolicy == "Always"
-    validate_restart_policy(errors, container, path)
+    _validate_restart_policy(errors, container, path)
     if is_init and not is_sidecar:
         for field in ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle"):
             if container.HasField(field):
@@ -176,3 +181,101 @@ def _validate_volume_devices(
                 why = "must be unique among volumeDevices and volumeMounts"
                 errors.invalid(f"{item_path}.{field}", value, why)
             seen.add(value)
+
+
+def _validate_restart_policy(errors: FieldErrors, container: core.Container, path: str) -> None:
+    """Validates a container's restartPolicy and restartPolicyRules.
+
+    Source: Kubernetes' validateContainerRestartPolicy.
+    """
+    errors.one_of_if_set(path, container, "restartPolicy", _POLICIES)
+    rules = container.restartPolicyRules
+    if rules and not container.restartPolicy:
+        errors.required(
+            f"{path}.restartPolicy", "must specify restartPolicy when restartPolicyRules are specified"
+        )
+    if len(rules) > _RULES_MAX:
+        errors.too_many(f"{path}.restartPolicyRules", len(rules), _RULES_MAX)
+    for index, rule in enumerate(rules[:_RULES_MAX]):
+        item_path = f"{path}.restartPolicyRules[{index}]"
+        errors.one_of(f"{item_path}.action", rule.action, _ACTIONS, optional=False)
+        if not rule.HasField("exitCodes"):
+            errors.required(f"{item_path}.exitCodes", "must be specified")
+            continue
+        errors.one_of(f"{item_path}.exitCodes.operator", rule.exitCodes.operator, _OPERATORS, optional=False)
+        if len(rule.exitCodes.values) > _EXIT_CODES_MAX:
+            errors.too_many(f"{item_path}.exitCodes.values", len(rule.exitCodes.values), _EXIT_CODES_MAX)
+
+
+def _validate_environment(
+    errors: FieldErrors, container: core.Container, path: str, volumes: Mapping[str, str]
+) -> None:
+    """Checks env and envFrom. The keys of `volumes` are the names of the pod's volumes.
+
+    Source: Kubernetes' ValidateEnv and ValidateEnvFrom.
+    """
+    for index, variable in enumerate(container.env):
+        item_path = f"{path}.env[{index}]"
+        errors.check_required(f"{item_path}.name", variable.name, names.env_var_name)
+        if "\0" in variable.value:
+            errors.invalid(f"{item_path}.value", variable.value, "must not contain a null character")
+        if variable.HasField("valueFrom"):
+            _validate_value_from(errors, variable, f"{item_path}.valueFrom", volumes)
+    for index, source in enumerate(container.envFrom):
+        item_path = f"{path}.envFrom[{index}]"
+        if source.HasField("configMapRef") == source.HasField("secretRef"):
+            errors.with_kubernetes_path(item_path, f"{path}.envFrom").invalid(
+                item_path, "", "must specify one of: `configMapRef` or `secretRef`"
+            )
+        if source.prefix:
+            errors.check(f"{item_path}.prefix", source.prefix, names.env_var_name)
+        for field, value in source.ListFields():
+            if field.name != "prefix":
+                errors.check_required(
+                    f"{item_path}.{field.name}.name", value.localObjectReference.name, _source_name_problem
+                )
+
+
+def _source_name_problem(text: str) -> str | None:
+    """Checks a ConfigMap's or Secret's name in envFrom.
+
+    Kubernetes accepts a trailing "-" there, so a letter is appended to such a name before the check.
+    """
+    return names.dns_subdomain(text + "a" if text.endswith("-") and len(text) > 1 else text)
+
+
+def _validate_value_from(
+    errors: FieldErrors, variable: core.EnvVar, path: str, volumes: Mapping[str, str]
+) -> None:
+    sources = {field.name: value for field, value in variable.valueFrom.ListFields()}
+    if variable.value:
+        errors.invalid(path, list(sources), "may not be specified when `value` is not empty")
+    if not sources:
+        errors.invalid(path, "", f"must specify one of: {_SOURCES}")
+    elif len(sources) > 1:
+        errors.invalid(path, list(sources), "may not have more than one field specified at a time")
+    for name, source in sources.items():
+        item_path = f"{path}.{name}"
+        if name == "fieldRef":
+            validate_field_ref(errors, source, item_path)
+        elif name == "resourceFieldRef":
+            validate_resource_field_ref(errors, source, item_path)
+        elif name == "fileKeyRef":
+            _validate_file_key_ref(errors, source, item_path, volumes)
+        else:
+            errors.check(f"{item_path}.name", source.localObjectReference.name, names.dns_subdomain)
+            errors.check_required(f"{item_path}.key", source.key, names.config_key)
+
+
+def _validate_file_key_ref(
+    errors: FieldErrors, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]
+) -> None:
+    errors.require_fields(path, file, "volumeName", "path", "key")
+    is_outside_volume = bool(names.local_path(file.path))
+    if is_outside_volume:
+        errors.invalid(f"{path}.path", file.path, "must be a path inside the volume")
+    if file.volumeName and file.volumeName not in volumes:
+        errors.not_found(f"{path}.volumeName", file.volumeName)
+    elif file.volumeName and volumes[file.volumeName] != "emptyDir":
+        why = "referenced volume must be of type emptyDir"
+        errors.invalid(f"{path}.volumeName", file.volumeName, why)

@@ -9,6 +9,7 @@ from functools import lru_cache
 from orchestra.objects import names
 from orchestra.objects.pods import dns
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
+from orchestra.objects.pods.start_order import DEPENDS_ON, EXCLUSIVE, SERVICE_LABEL, parse_dependencies
 from orchestra.objects.pods.token_volume import encode_for_cache
 from orchestra.objects.validation.addresses import ip_field_problem
 from orchestra.objects.validation.metadata import validate_annotations, validate_labels
@@ -19,10 +20,9 @@ from orchestra.objects.validation.pod.known_annotations import validate_pod_anno
 from orchestra.objects.validation.pod.operating_system import validate_operating_system
 from orchestra.objects.validation.pod.resources import validate_pod_resources, validate_resource_list
 from orchestra.objects.validation.pod.security_context import validate_pod_security
-from orchestra.objects.validation.pod.start_order import validate_start_order
 from orchestra.objects.validation.pod.volumes import validate_ephemeral_claims, validate_volumes
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.pb import core, node
+from orchestra.pb import core, meta, node
 
 RESTART_POLICIES = ("Always", "OnFailure", "Never")
 _DNS_POLICIES = ("ClusterFirstWithHostNet", "ClusterFirst", "Default", "None")
@@ -43,7 +43,7 @@ def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
     if pod.metadata.annotations:
         validate_pod_annotations(errors, pod.metadata.annotations, pod.spec, "metadata.annotations")
         _validate_docker_options(errors, pod, "metadata.annotations")
-        validate_start_order(errors, pod.metadata, "metadata")
+        _validate_start_order(errors, pod.metadata, "metadata")
     validate_ephemeral_claims(errors, pod)
 
 
@@ -76,7 +76,7 @@ def validate_pod_template(errors: FieldErrors, template: core.PodTemplateSpec, p
         validate_annotations(annotation_errors, annotations, annotations_path)
         validate_pod_annotations(annotation_errors, annotations, template.spec, annotations_path)
         _validate_docker_options(annotation_errors, template, annotations_path)
-        validate_start_order(errors, template.metadata, f"{path}.metadata")
+        _validate_start_order(errors, template.metadata, f"{path}.metadata")
     validate_pod_spec(errors, template.spec, f"{path}.spec")
     if template.spec.ephemeralContainers:
         errors.forbidden(
@@ -273,3 +273,20 @@ def validate_tolerations(errors: FieldErrors, spec: core.PodSpec | node.Scheduli
                 toleration.effect,
                 "effect must be 'NoExecute' when `tolerationSeconds` is set",
             )
+
+
+def _validate_start_order(errors: FieldErrors, metadata: meta.ObjectMeta, path: str) -> None:
+    """Checks the annotations in the metadata at `path`."""
+    annotations = metadata.annotations
+    if DEPENDS_ON in annotations:
+        try:
+            parse_dependencies(annotations[DEPENDS_ON])
+        except ValueError as error:
+            errors.invalid(f"{path}.annotations[{DEPENDS_ON}]", annotations[DEPENDS_ON], str(error))
+    if EXCLUSIVE in annotations:
+        errors.one_of(
+            f"{path}.annotations[{EXCLUSIVE}]", annotations[EXCLUSIVE], ("true", "false"), optional=False
+        )
+        if annotations[EXCLUSIVE] == "true" and not metadata.labels.get(SERVICE_LABEL):
+            why = f"the annotation {EXCLUSIVE} needs this label to find the pods that this pod replaces"
+            errors.required(f"{path}.labels[{SERVICE_LABEL}]", why)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc.channel import check_address, open_channel
-from orchestra.aio.rpc.contract import CallError, Code, Tls
+from orchestra.aio.rpc.contract import CallError, Code, Metadata, Tls
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.services import stub
 from orchestra.base.errors import UsageError
@@ -17,7 +17,6 @@ from orchestra.pb import etcd_auth_pb2 as auth
 from orchestra.pb import etcd_rpc_pb2 as rpc
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.etcd.errors import had_no_effect, is_unavailable, store_error
-from orchestra.store.kv.etcd.login import EtcdLogin
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 from orchestra.store.mvcc.model import Range, Txn
 
@@ -41,6 +40,15 @@ LOGINS_MAX: Final = 3
 _CONNECT_ERRORS: Final = (ConnectionRefusedError, TimeoutError)
 
 Answer = TypeVar("Answer")
+# etcd's errors for a token that is missing, expired, or older than the last change of etcd's users or roles.
+_STALE: Final = (
+    "etcdserver: user name is empty",
+    "etcdserver: invalid auth token",
+    "etcdserver: revision of auth store is old",
+)
+_NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
+# With this gRPC metadata, an etcd member without a Raft leader fails the call instead of letting it hang.
+_NEEDS_LEADER: Final[Metadata] = (("hasleader", "true"),)
 
 
 def addresses_of(target: str) -> tuple[str, ...]:
@@ -54,12 +62,65 @@ def _tls(access: EtcdAccess) -> Tls | None:
     return Tls(access.authorities, access.certificate, access.key) if access.tls else None
 
 
+class _EtcdLogin:
+    """Holds the user's token, and gets a new one after etcd has rejected it.
+
+    The token is valid at all members of the cluster. It expires after a few minutes without use.
+
+    If no user name is configured, it never logs in.
+    """
+
+    def __init__(self, access: EtcdAccess) -> None:
+        self._access = access
+        self._token: Metadata = ()
+        # Whether the next call must log in first.
+        self._needs_login = bool(access.user)
+        self._lock = asyncio.Lock()
+
+    @property
+    def metadata(self) -> Metadata:
+        """The gRPC metadata that authenticates a call."""
+        return self._token
+
+    @property
+    def metadata_requiring_leader(self) -> Metadata:
+        """Like `metadata`, but it also makes the call fail if the etcd member has no Raft leader."""
+        return _NEEDS_LEADER + self._token
+
+    def invalidate_if_stale(self, details: str) -> bool:
+        """Returns whether an error message means a stale token. If so, `ensure_logged_in` will replace it."""
+        if not self._access.user or not any(error in details for error in _STALE):
+            return False
+        self._needs_login = True
+        return True
+
+    async def ensure_logged_in(self, stub: "AuthAsyncStub", timeout_seconds: float) -> None:
+        """Logs in if a new token is needed. Raises: CallError."""
+        if not self._needs_login:
+            return
+        async with self._lock:
+            if not self._needs_login:
+                return
+            request = auth.AuthenticateRequest(name=self._access.user, password=self._access.password)
+            try:
+                answer = await stub.Authenticate(request, timeout=timeout_seconds)
+            except CallError as error:
+                if error.details != _NOT_ENABLED:
+                    raise
+                # No token is needed. If authentication is enabled later, etcd rejects a call with one of the
+                # _STALE errors, which triggers a new login.
+                self._token = ()
+            else:
+                self._token = (("token", answer.token),)
+            self._needs_login = False
+
+
 class EtcdEndpoint:
     """The channel and stubs of one member."""
 
     __slots__ = ("address", "auth", "channel", "kv", "lease", "login", "watch")
 
-    def __init__(self, address: str, login: EtcdLogin, tls: Tls | None) -> None:
+    def __init__(self, address: str, login: _EtcdLogin, tls: Tls | None) -> None:
         self.address = address
         self.login = login
         self.channel = open_channel(address, keepalive=ETCD_KEEPALIVE, tls=tls)
@@ -91,7 +152,7 @@ class EtcdConnection:
         self.timeout_seconds = timeout_seconds
         self.rng = rng or random.Random()
         self.closed = False
-        self.login = EtcdLogin(access)
+        self.login = _EtcdLogin(access)
         tls = _tls(access)
         self._endpoints = [EtcdEndpoint(address, self.login, tls) for address in addresses]
         # The index of the member in use. It starts at random, so that the masters do not all use the same

@@ -7,7 +7,7 @@ import shutil
 import pytest
 import pytest_asyncio
 
-from orchestra.features.backups.control.recovery.locks import locked
+from orchestra.features.backups.control.recovery.catalog import locked
 from orchestra.features.backups.control.restoring.history import SourceName
 from orchestra.objects.kinds import POD
 from orchestra_agent.volumes.persistent_volumes.folder_names import HALF_RESTORED

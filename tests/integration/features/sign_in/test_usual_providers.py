@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 
 from orchestra.base.errors import Unauthorized, Unavailable
-from orchestra.features.dashboard.api.sign_in import named_groups
+from orchestra.features.dashboard.api.sign_in import endpoints as named_groups
 from orchestra.features.sign_in.model import tickets
 from tests.integration.features.sign_in.identity_provider import USERS
 

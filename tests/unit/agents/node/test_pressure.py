@@ -25,7 +25,7 @@ from orchestra_agent.node.pressure import (
     threshold,
     victim,
 )
-from orchestra_agent.pods.pressure_admission import pressure_failure
+from orchestra_agent.pods.provisioning import pressure_failure
 
 GIB = 1024 * MIB
 

@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc import headers
+from orchestra.aio.http2.grpc.headers import decode_timeout, encode_timeout
 from orchestra.aio.http2.grpc.metadata import from_fields, to_fields
 from orchestra.aio.http2.grpc.status import Code, decode_message, encode_message
-from orchestra.aio.http2.grpc.timeouts import decode_timeout, encode_timeout
 from orchestra.aio.http2.hpack import HeaderBlock, HpackDecoder
 from tests.unit.aio.http2.wire import POST
 

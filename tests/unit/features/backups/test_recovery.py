@@ -6,7 +6,9 @@ from orchestra.base.errors import OrchestraError
 from orchestra.features.backups.commands.stored_backups import parse_moment
 from orchestra.features.backups.control.ledger import entries
 from orchestra.features.backups.control.plan import Backup
-from orchestra.features.backups.control.recovery import names, parts, series
+from orchestra.features.backups.control.recovery import catalog as series
+from orchestra.features.backups.control.recovery import names
+from orchestra.features.backups.control.recovery import restores as parts
 from orchestra.features.backups.control.recovery.names import Mount, Subject
 from orchestra.features.backups.control.recovery.paths import relative_paths
 from orchestra.features.backups.control.restoring.history import SourceName, histories

@@ -12,6 +12,7 @@ commands can use the volume while restic runs. That of an interrupted restore st
 import contextlib
 import ctypes
 import fcntl
+import hashlib
 import itertools
 import json
 import os
@@ -32,13 +33,12 @@ from orchestra.base.system.disk_space import DiskBudget
 from orchestra.features.backups.restic import PACK_BYTES_MAX
 from orchestra.features.backups.restic.locating import require_restic
 from orchestra.features.backups.restic.nodes import Node
-from orchestra.features.backups.restic.packs import Packs, open_key
+from orchestra.features.backups.restic.packs import CHUNK_BYTES_MIN, Packs, open_key
 from orchestra.features.backups.restic.running import Restic, ResticFailed
 from orchestra.features.backups.restic.snapshot_files import SnapshotFiles
 from orchestra.migrations.node.backup_copies import discard_volume_copy
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.restic_v1_pb2 import Progress, ResticTask, RestRequest, RestResponse
-from orchestra_agent.features.backups.copier.amending.sizes import restored_bytes
 from orchestra_agent.features.backups.copier.amending.snapshot import AmendedSnapshot
 from orchestra_agent.features.backups.copier.amending.staging import Staging
 from orchestra_agent.features.backups.copier.completing import complete, needs_completion
@@ -60,6 +60,7 @@ _INCOMPLETE: Final = 3
 # restic's last words after a restore that has gone through all files, and has failed for some.
 _SKIPPED_FILES: Final = re.compile(r"There were \d+ errors$")
 _DOUBLE_STARS_MAX: Final = 5
+_DISK_BLOCK_BYTES: Final = 4096
 
 
 def back_up(
@@ -181,7 +182,7 @@ def _recovered(
             free = budget.remaining()[0] + kept_bytes
             # restic allocates a whole file at once, so `check_room` alone would come too late.
             if not 0 < task.size < free // 2:
-                tree.require_bytes(restored_bytes(files or open_files()), free)
+                tree.require_bytes(_restored_bytes(files or open_files()), free)
             if last and not kept_bytes:
                 # The restore must still fit if none of the copy is of use.
                 last.copy_if_of(task.snapshot, target, spare_bytes=free - task.size)
@@ -367,3 +368,19 @@ def _restic_in(work: Path, link: _Link) -> Iterator[Restic]:
             raise OrchestraError("another copy uses the volume, for a backup or a restore") from None
         discard_volume_copy(work, remove_tree)
         yield Restic(program, link.send, work / _CACHE_FOLDER, work, lock, check=link.check)
+
+
+def _restored_bytes(files: SnapshotFiles) -> int:
+    """Unlike `restic stats`, this counts whole disk blocks, and no holes. Raises: OrchestraError."""
+    zeros = hashlib.sha256(bytes(CHUNK_BYTES_MIN)).hexdigest()
+    linked = set()
+    total = 0
+    for _, node in files.walk(files.root):
+        inode = node.get("device_id"), node.get("inode")
+        if node["type"] != "file" or inode in linked:
+            continue
+        if node.get("links", 1) > 1:
+            linked.add(inode)
+        total += -(-node.get("size", 0) // _DISK_BLOCK_BYTES) * _DISK_BLOCK_BYTES
+        total -= node["content"].count(zeros) * CHUNK_BYTES_MIN
+    return total

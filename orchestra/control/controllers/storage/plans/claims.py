@@ -264,7 +264,7 @@ def _wait_for_populator(claim: Claim, node: str) -> BinderStep:
 
 
 def _ask_for_copy(claim: Claim, node: str) -> BinderStep:
-    """Annotates a claim for `storage.snapshots`, which creates a volume with a copy of its data source."""
+    """Annotates a claim for `features/volume_copies`, which makes a volume with a copy of its data source."""
     changed = with_annotation(claim, volumes.SELECTED_NODE, node)
     changed.metadata.annotations.update(dict.fromkeys(volumes.PROVISIONER_ANNOTATIONS, volumes.PROVISIONER))
     return BinderStep() if changed == claim else BinderStep("update", changed)

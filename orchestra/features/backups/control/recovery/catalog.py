@@ -1,19 +1,23 @@
 """Finds a cluster's backups in its destination, also from before it was restored or rebuilt."""
 
 import asyncio
+import contextlib
+import fcntl
+import hashlib
 import time
-from collections.abc import Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.features.backups.control.destinations import BackupDestination
 from orchestra.features.backups.control.job import Traffic
 from orchestra.features.backups.control.ledger.problems import time_text
 from orchestra.features.backups.control.plan import Backup, backups_among
-from orchestra.features.backups.control.recovery import locks, series
 from orchestra.features.backups.control.recovery.job import RecoveryJob
 from orchestra.features.backups.control.recovery.names import VOLUME, Subject
-from orchestra.features.backups.control.recovery.series import Identity
 from orchestra.features.backups.control.restic import layout
 from orchestra.features.backups.control.restic.repository import Repository
 from orchestra.features.backups.control.restoring import history
@@ -32,6 +36,34 @@ from orchestra.store.replication.backups.backup import store_in_backup
 _SYSTEM = "kube-system"
 # After more unreadable backups than this, a series counts as one with another password.
 _DAMAGED_MAX = 2
+
+
+class Identity(NamedTuple):
+    """Identifies a cluster by its namespace kube-system, which a restore keeps and a rebuild does not."""
+
+    uid: str
+    born: int
+
+
+def by_series(stored: Iterable[Backup]) -> dict[str, list[Backup]]:
+    """Groups backups, which are oldest first. The series that has ended last comes first."""
+    found = defaultdict(list)
+    for backup in stored:
+        found[backup.series].append(backup)
+    return dict(sorted(found.items(), key=lambda item: item[1][-1], reverse=True))
+
+
+def has_ended_before(backups: Sequence[Backup], later: Iterable[Sequence[Backup]]) -> bool:
+    """Whether a series has ended before these began. Two that overlap are of two clusters."""
+    return all(backups[-1].taken < each[0].taken for each in later)
+
+
+def is_predecessor(backups: Sequence[Backup], theirs: Identity, own: Identity) -> bool:
+    """Whether a cluster was restored from an ended series, or built after its end.
+
+    An ended series may just be waiting for its next backup. Then its cluster has run beside this one.
+    """
+    return theirs.uid == own.uid or backups[-1].taken <= own.born
 
 
 def _identity(namespace: core.Namespace | None) -> Identity:
@@ -63,19 +95,19 @@ class Catalog:
         """Keeps other restores from the places to which these sources go, until the job ends."""
         namespace = self.restore.request.to_namespace
         titles = {it._replace(namespace=namespace or it.namespace): self.histories[it].title for it in names}
-        self._files.enter_context(locks.locked(self._job.lock_file, titles))
+        self._files.enter_context(locked(self._job.lock_file, titles))
 
     async def load(self) -> None:
         selection = self._job.request.selection
         own = _identity(await self.restore.client.get(NAMESPACE, "", _SYSTEM))
-        found = series.by_series(backups_among(await self.destination.sizes()))
+        found = by_series(backups_among(await self.destination.sizes()))
         wanted = selection.series or self._job.ledger.series
         used = {wanted: found.pop(wanted)} if wanted in found else {}
         ledgers = [self._job.ledger] if self._job.ledger.series in used else []
         if used and not ledgers:
             ledgers.append((await self._read_series(used[wanted], own))[0])
         for name, backups in found.items():
-            if selection.series or not series.has_ended_before(backups, used.values()):
+            if selection.series or not has_ended_before(backups, used.values()):
                 self._unused[name] = f"last backup {time_text(backups[-1].taken)}"
                 continue
             try:
@@ -83,7 +115,7 @@ class Catalog:
             except OrchestraError as error:
                 self._unused[name] = str(error)
                 continue
-            if series.is_predecessor(backups, theirs, own):
+            if is_predecessor(backups, theirs, own):
                 used[name] = backups
                 ledgers.append(ledger)
             else:
@@ -166,3 +198,18 @@ class Catalog:
     async def open(self, backup: Backup) -> LocalBackup:
         key_file = "" if backup.series in self._unrelated else str(self._job.key_file)
         return await self._opened.get(backup.name, BackupSecrets(self._job.password, key_file))
+
+
+@contextlib.contextmanager
+def locked(file: Path, titles: Mapping[SourceName, str]) -> Iterator[None]:
+    """Locks one byte of the file for each source, against other processes. Raises: OrchestraError."""
+    with file.open("ab") as lock:
+        for name, title in sorted(titles.items()):
+            offset = int.from_bytes(hashlib.sha256("/".join(name).encode()).digest()[:7])
+            try:
+                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, offset)
+            except (BlockingIOError, PermissionError):
+                raise OrchestraError(
+                    f"a restore of {title} in namespace {name.namespace} is running: wait until it has ended"
+                ) from None
+        yield

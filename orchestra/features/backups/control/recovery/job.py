@@ -29,5 +29,5 @@ class RecoveryJob:
 
     @property
     def lock_file(self) -> Path:
-        """The file that all restores of the master share. See `locks.py`."""
+        """The file that all restores of the master share. See `catalog.py`."""
         return self.scratch.parent.with_suffix(".lock")

@@ -1,14 +1,15 @@
 """The steps of a scheduled backup that use restic: saving the keys and a source, and deleting old data."""
 
+import asyncio
 import json
 import time
-from collections.abc import Collection
-from contextlib import closing
+from collections.abc import AsyncGenerator, Collection
+from contextlib import aclosing, closing
 from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
-from orchestra.base.errors import OrchestraError
+from orchestra.base.errors import ApiError, OrchestraError
 from orchestra.client import Client
 from orchestra.features.backups.control import plan
 from orchestra.features.backups.control.destinations import BackupDestination
@@ -17,7 +18,6 @@ from orchestra.features.backups.control.ledger import entries
 from orchestra.features.backups.control.restic import layout, scrubbing
 from orchestra.features.backups.control.restic.browsing import read_newest_keys
 from orchestra.features.backups.control.restic.repository import OnProgress, Repository, volume_repositories
-from orchestra.features.backups.control.restic.sources import save_source
 from orchestra.features.backups.control.survey import SHORT_ID_CHARS
 from orchestra.features.backups.model.inventory import DataSource
 from orchestra.features.backups.restic.keys import Password
@@ -26,13 +26,22 @@ from orchestra.features.backups.restic.running import ResticFailed
 from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import trust_v1_pb2 as trust
+from orchestra.pb.backups_v1_pb2 import VolumeInput
+from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.ledger_v1_pb2 import Ledger, Source
+from orchestra.pb.restic_v1_pb2 import Progress, ResticTask
 from orchestra.security.access.keyring.key_file import encode_keys, load_keys
 from orchestra.security.access.keyring.trust import export_keyring
 from orchestra.store.persistence.backup_archive import DataArchiveWriter
 
 # The time for reviewing the repositories of deleted data, in one backup.
 _REVIEW_SECONDS: Final = 30 * 60
+# The pauses before the further attempts for a volume whose node is reconnecting after a change of leader, or
+# is copying the volume for another purpose.
+_RETRY_SECONDS: Final = (1, 2, 4, 8, 15)
+# The words of a node's error in the second case.
+_BUSY: Final = "another copy uses"
+_PROGRESS_BYTES: Final = 4 << 20
 
 
 class ResticBackup:
@@ -214,3 +223,53 @@ class ResticBackup:
             damaged = (self._path_of(each) for each in self._ledger.sources if each.HasField("damage"))
             prune = () if repository.path in damaged else ("--prune",)
             await repository.run(["forget", "--quiet", *prune, *unneeded])
+
+
+async def save_source(
+    repository: Repository,
+    client: Client,
+    source: DataSource,
+    backup: plan.Backup,
+    on_progress: OnProgress | None = None,
+) -> tuple[str, CopyResult]:
+    """Adds a restic snapshot. Returns its ID, and the node's result. Raises: OrchestraError, OSError."""
+    saved = source.saved
+    # The host is not the node's name, so that `restic snapshots` groups by claim.
+    task = ResticTask(host=f"{saved.claim}.{saved.namespace}", tag=backup.name, time=backup.taken)
+    pauses = list(_RETRY_SECONDS)
+    while True:
+        try:
+            if source.type == "dump":
+                return await _save_dump(repository, client, saved.item, task, on_progress)
+            target = VolumeInput(volume=saved.volume, host_folder=source.folder)
+            return await repository.back_up_on_node(client, target, task, on_progress)
+        except ApiError as error:
+            if not pauses or not (error.not_done or _BUSY in error.message):
+                raise
+        await asyncio.sleep(pauses.pop(0))
+
+
+async def _save_dump(
+    repository: Repository, client: Client, item: str, task: ResticTask, on_progress: OnProgress | None
+) -> tuple[str, CopyResult]:
+    result = CopyResult()
+
+    async def chunks() -> AsyncGenerator[bytes, None]:
+        reported = 0
+        async with aclosing(client.backup_items(images=False, volumes=True, only=item)) as parts:
+            async for part in parts:
+                if part.item != item:
+                    break
+                if part.problem:
+                    raise OrchestraError(part.problem)
+                result.size += len(part.data)
+                repository.traffic.from_nodes += len(part.data)
+                if on_progress and result.size >= reported + _PROGRESS_BYTES:
+                    reported = result.size
+                    on_progress(Progress(done_bytes=reported))
+                yield part.data
+        if not result.size:
+            raise OrchestraError("its workload has no dump command any more")
+
+    async with aclosing(chunks()) as output:
+        return await repository.back_up_dump(output, task), result

@@ -2,7 +2,7 @@
 
 import contextlib
 import os
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
@@ -11,7 +11,6 @@ from orchestra.cli.session import Session
 from orchestra.features.compose import requests
 from orchestra.features.compose.commands import workloads
 from orchestra.features.compose.commands.control import watching
-from orchestra.features.compose.commands.control.refreshing import refresh_copies
 from orchestra.features.compose.commands.control.stopping import grace_seconds_of
 from orchestra.features.compose.commands.control.watching import NODE_SECONDS, Snapshot, key_of, send
 from orchestra.features.compose.commands.data.noticing import check_folders
@@ -26,12 +25,23 @@ from orchestra.features.compose.commands.projects import (
 from orchestra.features.compose.commands.startup import Expectations, dependencies_of, describe_exit
 from orchestra.features.compose.commands.waiting import wait_for_services
 from orchestra.features.compose.containers import ServiceContainer
+from orchestra.features.compose.conversion.files import (
+    COPY_OF,
+    CannotCopy,
+    data_of,
+    keys_of,
+    read_content,
+    set_data,
+)
 from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.features.compose.conversion.plans import plan_down
+from orchestra.features.compose.disk_files import DiskFiles
 from orchestra.features.compose.project import Project
 from orchestra.objects.findings.missing_data import WAITS
+from orchestra.objects.kinds import CONFIG_MAP, SECRET, kind_of
+from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.phases import FINISHED, PREDECESSORS, RESTART_REQUESTED, STATE_PREFIX
-from orchestra.pb import batch
+from orchestra.pb import batch, core
 
 
 class Selection(NamedTuple):
@@ -57,7 +67,7 @@ async def run_start(session: Session) -> int:
             if each and each.metadata.name not in names and not workloads.has_succeeded(each)
         ]
     await check_folders(session, deployed, project, [each.workload for each in selected])
-    await refresh_copies(deployed, project, [each.workload for each in selected])
+    await _refresh_copies(deployed, project, [each.workload for each in selected])
     async with removing_predecessors(deployed, is_needed=any(workloads.is_finished(w) for w, _ in selected)):
         await start(deployed, snapshot, selected)
         await wait_for_services(
@@ -158,7 +168,7 @@ async def run_restart(session: Session) -> int:
     snapshot = await watching.read_snapshot(deployed)
     selected = _select(deployed, snapshot, services)
     await check_folders(session, deployed, project, [each.workload for each in selected])
-    await refresh_copies(deployed, project, [each.workload for each in selected])
+    await _refresh_copies(deployed, project, [each.workload for each in selected])
     progress = progress_of(session)
     containers = snapshot.containers(services)
     running = [each for each in containers if each.state in ("running", "paused", "restarting")]
@@ -231,3 +241,79 @@ async def _restart_in_place(
         if not each.is_running and each.last_exit is not None and each.last_exit.reason == "StartError":
             raise OrchestraError(f"{each.title} cannot start: {describe_exit(each)}")
         progress.say(f"Container {each.title}  Restarted")
+
+
+async def _refresh_copies(
+    deployed: DeployedProject, project: Project | None, workloads: Collection[Workload]
+) -> None:
+    """Renews the copies that these workloads have of the project's files. Raises: OrchestraError.
+
+    A copy keeps its name, so its pods are not replaced. Nothing else of the Compose file is applied.
+    """
+    if project is None:
+        return
+    files = DiskFiles()
+    sources = _file_sources(project, workloads)
+    if not sources:
+        return
+    for copy in await _copies_of(deployed, workloads):
+        # A checkout in another folder may have other secrets, which only `up` deploys.
+        source = copy.metadata.annotations[COPY_OF]
+        if source not in sources:
+            continue
+        try:
+            content = read_content(files, source, project.directory)
+        except FileNotFoundError:
+            raise OrchestraError(f"{source} does not exist") from None
+        except CannotCopy as error:
+            raise OrchestraError(f"{source} {error}") from None
+        data = {key: file.content for key, file in keys_of(content).items()}
+        if data == data_of(copy):
+            continue
+        if data.keys() != data_of(copy).keys() or (content.is_private and isinstance(copy, core.ConfigMap)):
+            raise OrchestraError(
+                f"the names or permissions in {source} have changed, which takes new containers: "
+                "run `orchestra compose up -d`"
+            )
+        await _replace(deployed, copy, data)
+
+
+def _file_sources(project: Project, workloads: Iterable[Workload]) -> set[str]:
+    model = project.model
+    found = set()
+    for name in (name for each in workloads for name in services_of(each) if name in model["services"]):
+        service = model["services"][name]
+        found |= {model["secrets"][each["source"]].get("file", "") for each in service.get("secrets", ())}
+        found |= {model["configs"][each["source"]].get("file", "") for each in service.get("configs", ())}
+    return found - {""}
+
+
+async def _copies_of(
+    deployed: DeployedProject, workloads: Iterable[Workload]
+) -> list[core.Secret | core.ConfigMap]:
+    found: list[core.Secret | core.ConfigMap] = []
+    for workload in workloads:
+        for volume in workload.spec.template.spec.volumes:
+            source = volume.volumeSource
+            if source.HasField("secret"):
+                found.append(await deployed.client.get(SECRET, deployed.namespace, source.secret.secretName))
+            elif source.HasField("configMap"):
+                name = source.configMap.localObjectReference.name
+                found.append(await deployed.client.get(CONFIG_MAP, deployed.namespace, name))
+    # A copy may be mounted more than once.
+    return list({each.metadata.uid: each for each in found if COPY_OF in each.metadata.annotations}.values())
+
+
+async def _replace(
+    deployed: DeployedProject, old: core.Secret | core.ConfigMap, data: dict[str, bytes]
+) -> None:
+    """Deletes and creates the object, because it is immutable. Pods keep their files in between."""
+    new = type(old)(immutable=True)
+    new.metadata.name = old.metadata.name
+    new.metadata.namespace = old.metadata.namespace
+    new.metadata.labels.update(old.metadata.labels)
+    new.metadata.annotations.update(old.metadata.annotations)
+    set_data(new, data)
+    client = deployed.client
+    await client.delete(kind_of(old), deployed.namespace, old.metadata.name, uid=old.metadata.uid)
+    await client.server_apply(new, force=True, field_manager=COMPOSE_FIELD_MANAGER)

@@ -7,20 +7,27 @@ As with Docker, the container outlives the command if the connection breaks or t
 import asyncio
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final, Self
 
 from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import first_of
-from orchestra.base.errors import AlreadyExists, Expired, OrchestraError, Reported, Unavailable
+from orchestra.base.errors import (
+    AlreadyExists,
+    Expired,
+    NotFound,
+    OrchestraError,
+    PreconditionFailed,
+    Reported,
+    Unavailable,
+)
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.pods.attaching import Attachment, start_error_of
 from orchestra.cli.pods.signals import forward_signals
 from orchestra.cli.session import Session
 from orchestra.features.compose.commands.deploying import Update
 from orchestra.features.compose.commands.projects import DeployedProject
-from orchestra.features.compose.commands.running.watched_pod import WatchedPod
 from orchestra.features.compose.commands.startup import (
     STARTING,
     Expectations,
@@ -35,6 +42,9 @@ from orchestra.objects.kinds import POD, SERVICE
 from orchestra.objects.network import published_ports
 from orchestra.objects.pods.phases import AUTO_REMOVE, AWAIT_ATTACH, FINISHED
 from orchestra.pb import core
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
 
 # How often a wait is evaluated again although nothing has changed.
 _RECHECK_SECONDS: Final = 0.5
@@ -55,7 +65,7 @@ async def run_one_off(
     pod = await _create_pod(deployed, one_off.pod)
     command = asyncio.current_task()
     assert command is not None
-    async with WatchedPod(deployed.client, pod) as watched:
+    async with _WatchedPod(deployed.client, pod) as watched:
         try:
             with on_signals(("SIGTERM",), command.cancel):
                 await _create_owned(deployed, one_off, pod)
@@ -128,8 +138,58 @@ def _why_not_started(pod: core.Pod) -> Status | None:
     return observe_one_off(list_containers([pod])[0])
 
 
+class _WatchedPod:
+    """The newest state of a pod, which a watch keeps current inside `async with`."""
+
+    def __init__(self, client: "Client", pod: core.Pod) -> None:
+        self._client = client
+        self.pod = pod
+        self.is_gone = False
+        self._changed = asyncio.Event()
+
+    async def __aenter__(self) -> Self:
+        self._task = asyncio.ensure_future(self._watch())
+        self._task.add_done_callback(lambda _: self._changed.set())
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._task.cancel()
+        await asyncio.gather(self._task, return_exceptions=True)
+
+    async def _watch(self) -> None:
+        metadata = self.pod.metadata
+        fields = f"metadata.name={metadata.name}"
+        async with self._client.watch(
+            POD, metadata.namespace, fields=fields, revision=int(metadata.resourceVersion)
+        ) as watch:
+            async for event in watch:
+                if event.type == "DELETED":
+                    self.is_gone = True
+                    return
+                self.pod = event.obj or self.pod
+                self._changed.set()
+
+    async def wait_for_change(self) -> None:
+        """Waits for a newer state, or for the deletion. Raises: ApiError if the watch has failed."""
+        if not self._task.done():
+            await self._changed.wait()
+            self._changed.clear()
+        if self._task.done():
+            self._task.result()
+
+    async def wait_until(self, holds: Callable[[core.Pod], bool]) -> None:
+        """Waits until a condition holds, or the pod is gone."""
+        while not self.is_gone and not holds(self.pod):
+            await self.wait_for_change()
+
+    async def delete(self) -> None:
+        metadata = self.pod.metadata
+        with contextlib.suppress(NotFound, PreconditionFailed):
+            await self._client.delete(POD, metadata.namespace, metadata.name, uid=metadata.uid)
+
+
 async def _wait_until_started(
-    update: Update, watched: WatchedPod, dependencies: Sequence[str], progress: ProgressPrinter
+    update: Update, watched: _WatchedPod, dependencies: Sequence[str], progress: ProgressPrinter
 ) -> None:
     """Waits until the pod's container runs or has run. Raises: OrchestraError."""
     deployed = update.deployed
@@ -180,7 +240,7 @@ async def _attach(session: Session, pod: core.Pod, command: asyncio.Task[int]) -
     return code
 
 
-async def _finish(watched: WatchedPod) -> None:
+async def _finish(watched: _WatchedPod) -> None:
     """Waits until the next command would see the container as exited, or for --rm not at all."""
     # The output is complete, so a failure here must not replace the container's exit code.
     with contextlib.suppress(TimeoutError, Unavailable, Expired):

@@ -1,13 +1,17 @@
 """Mounts the `secrets` and `configs` of a Compose service."""
 
 import posixpath
+import stat
 from collections.abc import Mapping
 from typing import Final, Literal
 
+from orchestra.features.compose.conversion.binds import source_name
+from orchestra.features.compose.conversion.builds import image_name
+from orchestra.features.compose.conversion.container.abilities import enforces_pod_security
 from orchestra.features.compose.conversion.container.content import READABLE, Content, CopiedFile
 from orchestra.features.compose.conversion.container.owners import report_unapplied_owner, with_permissions
 from orchestra.features.compose.conversion.context import Context
-from orchestra.features.compose.conversion.data.local_files import mount_local_file
+from orchestra.features.compose.conversion.data import folders
 from orchestra.features.compose.conversion.files import (
     COPY_OF,
     CannotCopy,
@@ -19,16 +23,19 @@ from orchestra.features.compose.conversion.files import (
 )
 from orchestra.features.compose.conversion.groups import Group, Member
 from orchestra.features.compose.conversion.labels import digest, dns_name
-from orchestra.features.compose.conversion.locations import Locations
+from orchestra.features.compose.conversion.locations import DataLocation, Locations
 from orchestra.features.compose.model import FileObject
 from orchestra.features.compose.model.common import FileReference
 from orchestra.features.compose.project import KeyPath
 from orchestra.objects import kinds, names
+from orchestra.objects.pods.placement import selects_node
 from orchestra.pb import core
 
 # On a pod: a hash of the external secrets and configs that it mounts, whose names have none.
 _EXTERNAL_HASH: Final = "orchestra.dev/compose-external-files"
 _Section = Literal["secrets", "configs"]
+# With a type, the pod waits while the path is missing.
+_PATH_TYPES: Final = {stat.S_IFDIR: "Directory", stat.S_IFREG: "File"}
 
 
 def mount_secrets_and_configs(context: Context, locations: Locations, group: Group, member: Member) -> None:
@@ -67,7 +74,7 @@ def _mount_itself(
     definition = context.project.model[section][reference["source"]]
     if "file" not in definition or definition.get("external"):
         return False
-    if not mount_local_file(
+    if not _mount_local_file(
         context, locations, group, member, source=definition["file"], target=target, path=path
     ):
         return False
@@ -180,3 +187,55 @@ def _external_object(context: Context, group: Group, wanted: str, path: KeyPath)
     earlier_hash = annotations.get(_EXTERNAL_HASH, "")
     annotations[_EXTERNAL_HASH] = digest(f"{earlier_hash} {salt} ".encode() + data[data_key])
     return name, data_key
+
+
+def _mount_local_file(
+    context: Context,
+    locations: Locations,
+    group: Group,
+    member: Member,
+    *,
+    source: str,
+    target: str,
+    path: KeyPath,
+) -> bool:
+    """Mounts a `file` read-only, as Docker does, and pins the pod. Returns False if it needs a copy.
+
+    A service that is free to run elsewhere gets a copy instead, because the file would keep it from failing
+    over.
+    """
+    path_type = _PATH_TYPES.get(folders.file_type(context, source))
+    is_possible = _runs_only_here(context, locations, group) and not enforces_pod_security(context)
+    # A deployed copy stays, so that `up` replaces no unchanged container.
+    if path_type is None or not is_possible or context.is_deployed_with_copy(member.name, target):
+        return False
+    name = source_name(context.project, source)
+    nodes = tuple(sorted(context.target.local_nodes))
+    stored = locations.find(member.name, name)
+    if stored is not None and stored.claim_folder:
+        return False
+    if stored is not None and set(stored.nodes) <= set(nodes):
+        # Adding a node on this machine must not replace the pod.
+        nodes = stored.nodes
+    location = DataLocation(member.name, name, source, nodes, path_type, target=target)
+    location.program = folders.program_of(image_name(context.project, member.name))
+    if not name.startswith("/"):
+        location.folders = folders.with_folder(locations.folders_of(location), locations.folder)
+    locations.pin(group, location, path)
+    volume = group.template.spec.volumes.add(
+        name=group.volume_names.allocate(f"{member.name} {target}", posixpath.basename(target))
+    )
+    volume.volumeSource.hostPath.path = source
+    volume.volumeSource.hostPath.type = path_type
+    member.container.volumeMounts.add(name=volume.name, mountPath=target, readOnly=True)
+    return True
+
+
+def _runs_only_here(context: Context, locations: Locations, group: Group) -> bool:
+    target = context.target
+    possible = {node.metadata.name for node in target.nodes if selects_node(group.template.spec, node)}
+    for pin in locations.pins:
+        if pin.group is group and pin.location.nodes:
+            possible &= set(pin.location.nodes)
+    # A global service also runs on the machines that join later.
+    return bool(possible) and possible <= set(target.local_nodes) and not group.is_global

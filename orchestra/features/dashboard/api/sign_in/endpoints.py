@@ -12,11 +12,15 @@ the page which code results from this browser's own sign-in.
 """
 
 import asyncio
+import contextlib
 import html
 import re
 import secrets
-from typing import Final
+from collections.abc import Sequence
+from typing import Any, Final
 from urllib.parse import parse_qsl, urlsplit
+
+from cryptography.fernet import InvalidToken
 
 from orchestra.aio.rpc.web import HttpRequest, HttpResponse, json_reply
 from orchestra.api.rest.status import no_such_path
@@ -24,22 +28,23 @@ from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unauthorized, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.features.dashboard.api.provider_sessions import ProviderSessions
-from orchestra.features.dashboard.api.sign_in import renewal
-from orchestra.features.dashboard.api.sign_in.named_groups import named_groups
 from orchestra.features.dashboard.api.sign_in.state import (
     STATE_SECONDS,
     PendingSignIn,
+    cipher_of,
     decrypt_state,
     encrypt_state,
 )
+from orchestra.features.ingress.model.https import is_covered_by_wildcard
 from orchestra.features.sign_in.control import flows, steps
 from orchestra.features.sign_in.control.client import GrantRefused
 from orchestra.features.sign_in.control.steps import Step, Target
 from orchestra.features.sign_in.model import tickets
 from orchestra.features.sign_in.model.dashboard import CALLBACK_PATH
 from orchestra.features.sign_in.model.pages import PAGE_HEADERS, PAGE_TYPE, page
-from orchestra.objects.kinds import SECRET
+from orchestra.objects.kinds import INGRESS, SECRET, Kind
 from orchestra.objects.network.session_keys import SESSION_KEYS_KEY, SessionKeys, read_session_keys
+from orchestra.objects.network.sign_in import SIGN_IN, CannotProtect, read_sign_in
 from orchestra.security.access.authn.provider_users import ProviderLogin
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.web_context import WebContext
@@ -63,6 +68,8 @@ _TIMEOUT_SECONDS: Final = 25.0
 # a time, so this limits their rate.
 _PROBE_DELAY_SECONDS: Final = 0.1
 _NO_MAJORITY: Final = "no majority of masters answers"
+_GATEWAY_GROUP: Final = "gateway.networking.k8s.io"
+_PAGE_SIZE: Final = 200
 
 
 class SignInEndpoints:
@@ -173,7 +180,7 @@ class SignInEndpoints:
         self._gate.provider_users.accept(ProviderLogin.from_claims(user.name, tokens.verified.claims))
         self._gate.audit.record_sign_in(f"GET /dashboard{CALLBACK_PATH}", navigation.source, user)
         if pending.application is None:
-            code = await ProviderSessions(cache).create(user, renewal.encrypt_refresh_token(keys, tokens))
+            code = await ProviderSessions(cache).create(user, _encrypt_refresh_token(keys, tokens))
             log.info("signed in to the dashboard", user=user.name)
             cookie = f"{_NEW_SESSION_COOKIE}={token_id(code)}; Path=/; Max-Age=60; Secure; SameSite=Lax"
             return _redirect(f"{keys.url}/#code={code}", ("set-cookie", cookie))
@@ -204,7 +211,7 @@ class SignInEndpoints:
         try:
             async with asyncio.timeout(_TIMEOUT_SECONDS):
                 if await sessions.is_open(token):
-                    await renewal.renew(sessions, token, *await self._settings())
+                    await renew(sessions, token, *await self._settings())
                 elif token_id(token) and token_id(token) not in self._gate.credential_cache.by_id:
                     raise Unauthorized("it has expired or was revoked")
         except (StoreUnavailable, TimeoutError):
@@ -265,3 +272,62 @@ async def _why_unreachable(provider: Provider) -> str:
 
 def _redirect(url: str, *headers: tuple[str, str]) -> HttpResponse:
     return HttpResponse(302, (("location", url), *PAGE_HEADERS, *headers))
+
+
+async def named_groups(objects: ObjectStore, host: str, groups: Sequence[str]) -> list[str]:
+    """Returns those of `groups` that a route names, the most relevant first. Raises: ApiError.
+
+    A proxy needs only the groups that the annotation `orchestra.dev/sign-in` names. One cookie serves all
+    rules of a host, and aliases and Gateways add host names to a route. So the groups of every route count,
+    and those of the host's own Ingresses come first.
+    """
+    kinds: list[Kind[Any] | None] = [INGRESS]
+    kinds += [objects.kinds.in_group(_GATEWAY_GROUP, name) for name in ("HTTPRoute", "GRPCRoute")]
+    wanted = set(groups)
+    at_host: set[str] = set()
+    elsewhere: set[str] = set()
+    for kind in filter(None, kinds):
+        continue_ = ""
+        while True:
+            page = await objects.list(kind, limit=_PAGE_SIZE, continue_=continue_)
+            for route in page.items:
+                if SIGN_IN not in route.metadata.annotations:
+                    continue
+                hosts = [rule.host for rule in route.spec.rules] if kind is INGRESS else []
+                found = at_host if host in hosts or is_covered_by_wildcard(host, hosts) else elsewhere
+                # A route with an invalid annotation is not served, and its status says so.
+                with contextlib.suppress(CannotProtect):
+                    found.update(wanted.intersection(read_sign_in(route.metadata.annotations).groups))
+            continue_ = page.continue_
+            if not continue_:
+                break
+    return [*sorted(at_host), *sorted(elsewhere - at_host)]
+
+
+def _encrypt_refresh_token(keys: SessionKeys, tokens: flows.Tokens) -> bytes:
+    """Returns the refresh token in the form in which a session stores it, or b"" if there is none."""
+    return cipher_of(keys).encrypt(tokens.refresh_token.encode()) if tokens.refresh_token else b""
+
+
+async def renew(sessions: ProviderSessions, token: str, provider: Provider, keys: SessionKeys) -> None:
+    """Renews the session with this bearer token, unless it cannot be renewed or is not due.
+
+    An open page asks for this every few minutes. The master presents the session's refresh token to the
+    provider. If the provider confirms the user, the session is extended and gets the user's current groups.
+    If it refuses, the session ends. If it cannot be reached, the session lasts until it expires.
+
+    Raises: Unauthorized after ending the session; Unavailable.
+    """
+    credential = await sessions.reserve_renewal(token)
+    if credential is None:
+        return
+    try:
+        try:
+            refresh_token = cipher_of(keys).decrypt(credential.session.provider.refresh_token).decode()
+        except InvalidToken:
+            raise Unauthorized("the cluster's sign-in settings have changed") from None
+        tokens = await flows.refresh(provider, refresh_token)
+        await sessions.extend(credential.id, tokens.verified.user, _encrypt_refresh_token(keys, tokens))
+    except Unauthorized:
+        await sessions.end(credential.id, credential.name)
+        raise

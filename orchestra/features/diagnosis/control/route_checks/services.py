@@ -16,7 +16,6 @@ from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.permissions import listing
 from orchestra.features.diagnosis.control.route_checks import selectors, target_ports
-from orchestra.features.diagnosis.control.route_checks.load_balancers import check_load_balancer
 from orchestra.features.diagnosis.control.route_checks.observations import (
     GRACE_NS,
     Cause,
@@ -30,7 +29,15 @@ from orchestra.features.diagnosis.control.route_checks.workloads import ServiceW
 from orchestra.features.diagnosis.control.sources import InsightSources
 from orchestra.informers import Informers, Key
 from orchestra.objects import kinds
+from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network.dns_service import is_served_by_nodes
+from orchestra.objects.network.published_ports import (
+    PENDING_ADVICE,
+    is_suspended,
+    ports_condition,
+    publishes_ports,
+)
+from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.objects.pods.lifecycle.states import is_idle_on_request
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
@@ -148,7 +155,7 @@ class ServiceChecks:
                 return replace(each, state=pb.BUSY, is_minor=is_auxiliary)
             return each
 
-        return worst_first([*map(downgrade, found), *check_load_balancer(service, self._informers)])
+        return worst_first([*map(downgrade, found), *_check_load_balancer(service, self._informers)])
 
     async def check_backend(self, backend: RuleBackend, *, is_proxied: bool) -> Observation:
         """Checks the backend of a rule. `is_proxied` is true if the requests come from Orchestra's proxy."""
@@ -374,3 +381,31 @@ def _evenly_spaced(items: Sequence[T]) -> list[T]:
     """Returns up to SAMPLE_MAX evenly spaced items, so that a sample has both old and new pods."""
     count = min(len(items), SAMPLE_MAX)
     return [items[index * len(items) // count] for index in range(count)]
+
+
+def _check_load_balancer(service: core.Service, informers: Informers) -> Iterator[Observation]:
+    """Yields an observation if a published port is unavailable, or if the cluster has no address pool."""
+    spec = service.spec
+    if publishes_ports(service):
+        condition = ports_condition(service)
+        if condition is not None and condition.status != "True" and not is_suspended(service):
+            is_taken = condition.reason == "PortUnavailable"
+            yield Observation(
+                pb.BAD if condition.status == "False" else pb.BUSY,
+                condition.message,
+                advice="Publish another port, or free this one: the node takes it as soon as it is free."
+                if is_taken
+                else "",
+                cause=Cause.PUBLISHED_PORT,
+            )
+    elif (
+        spec.type == "LoadBalancer" and not spec.loadBalancerClass and not service.status.loadBalancer.ingress
+    ):
+        cidr = informers.find(SERVICE_CIDR, "", KUBERNETES)
+        if cidr is not None and not ranges_of(cidr).pool:
+            yield Observation(
+                pb.BUSY,
+                "It has no external address, because the cluster has no addresses for load balancers.",
+                advice=f"Start a master with --load-balancer-pool. {PENDING_ADVICE}.",
+                is_minor=True,
+            )

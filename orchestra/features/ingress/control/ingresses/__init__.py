@@ -4,5 +4,5 @@
     status.py    writes each Ingress's addresses and Events
     fronts.py    maintains what all Ingresses share: ports 80 and 443, the default certificate, a Service
 
-The Ingresses of one host affect each other through `host_facts.py` and `joint_updates.py`.
+The Ingresses of one host affect each other through `host_facts.py` and `routing.py`.
 """

@@ -8,7 +8,8 @@ host from HTTP to HTTPS if one has a certificate for it.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Set
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -24,8 +25,6 @@ from orchestra.features.ingress.control.ingresses.host_facts import (
     HostFactIndex,
     fact_hosts,
 )
-from orchestra.features.ingress.control.ingresses.joint_updates import JointUpdates
-from orchestra.features.ingress.control.ingresses.lookup import Dependency, RecordingLookup
 from orchestra.features.ingress.control.ingresses.problems import Problem
 from orchestra.features.ingress.control.ingresses.status import IngressStatusReconciler
 from orchestra.features.ingress.control.ingresses.traefik_objects import TraefikObjects
@@ -40,10 +39,10 @@ from orchestra.features.ingress.control.ingresses.translation import (
 from orchestra.features.ingress.control.tls_secrets import CheckedCertificate
 from orchestra.features.ingress.model.annotations.global_settings import CONFIG_MAP_KEY
 from orchestra.features.ingress.model.exposing import is_made_by_up
-from orchestra.informers import latest
-from orchestra.objects.kinds import CONFIG_MAP, INGRESS, INGRESS_CLASS, NAMESPACE, SERVICE
+from orchestra.informers import Informers, latest
+from orchestra.objects.kinds import CONFIG_MAP, INGRESS, INGRESS_CLASS, NAMESPACE, SERVICE, Kind, ObjectT
 from orchestra.objects.network.ingress_classes import class_of, served_names
-from orchestra.pb import core, networking
+from orchestra.pb import core, custom, networking
 
 # An Ingress with more paths or more TLS hosts than this is translated in a thread.
 _INLINE_PATHS_MAX: Final = 100
@@ -55,6 +54,9 @@ _REGEX_ANNOTATION_SUFFIXES: Final = (
     ".middlewares",
     ".pathmatcher",
 )
+# (the kind's singular name, namespace, name). For Traefik's objects it is (the kind, "", an identifier), and
+# with the identifier "" it stands for the kind's definition.
+Dependency = tuple[str, str, str]
 
 
 def _dependencies_of(ingress: networking.Ingress) -> tuple[Dependency, ...]:
@@ -69,6 +71,41 @@ def _dependencies_of(ingress: networking.Ingress) -> tuple[Dependency, ...]:
         dependencies.append(("secret", *secret_key))
     named = [(kind, namespace, name) for kind, namespace, name in dependencies if name]
     return tuple(dict.fromkeys([*named, *(("host", namespace, host) for host in fact_hosts(ingress))]))
+
+
+class _RecordingLookup:
+    """Serves one translation, which may use it from a thread. It reads from informers that already exist."""
+
+    def __init__(self, informers: Informers, traefik: TraefikObjects) -> None:
+        self._informers = informers
+        self._traefik = traefik
+        # The result of each look-up, by kind, namespace and name.
+        self._results: dict[tuple[Kind, str, str], object] = {}
+        self._traefik_results: dict[tuple[str, str], object] = {}
+
+    def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
+        found = self._informers.find(kind, namespace, name)
+        self._results.setdefault((kind, namespace, name), found)
+        return found
+
+    def get_traefik(self, kind: str, identifier: str) -> Sequence[custom.CustomObject] | None:
+        """Returns Traefik's objects with an identifier, or None if their kind is not installed."""
+        found = self._traefik.get(kind, identifier)
+        self._traefik_results.setdefault((kind, identifier), found)
+        return found
+
+    def dependencies(self) -> Iterator[Dependency]:
+        """Yields each object that was asked for, whether it exists or not."""
+        yield from ((kind.singular, namespace, name) for kind, namespace, name in self._results)
+        for kind, identifier in self._traefik_results:
+            yield kind, "", identifier
+            yield kind, "", ""
+
+    def is_outdated(self) -> bool:
+        """Whether one of these objects has changed since it was asked for."""
+        if any(self._traefik.get(*key) != found for key, found in self._traefik_results.items()):
+            return True
+        return any(self._informers.find(*key) != found for key, found in self._results.items())
 
 
 class RoutingReconciler:
@@ -101,7 +138,7 @@ class RoutingReconciler:
         # The dependencies of each served Ingress. Its keys are exactly the served Ingresses.
         self._dependencies: dict[Key, tuple[Dependency, ...]] = {}
         self._host_facts = HostFactIndex()
-        self._joint_updates = JointUpdates()
+        self._joint_updates = _JointUpdates()
         # The reverse of `_dependencies`. The inner dictionaries serve as ordered sets.
         self._dependents: dict[Dependency, dict[Key, None]] = {}
         # The Ingresses that must be reconciled before `caught_up` is set. At first these are all that exist,
@@ -220,7 +257,7 @@ class RoutingReconciler:
         self._set_dependencies(key, dependencies)
         if translation is None:
             certificates = await self._load_certificates(ingress)
-            lookup = RecordingLookup(self._edge.context.informers, self._traefik)
+            lookup = _RecordingLookup(self._edge.context.informers, self._traefik)
             facts = self._host_facts.of_others(key, fact_hosts(ingress))
             translation = await self._translate(key, ingress, certificates, facts, lookup)
             # Only the translation shows which objects the annotations name. One may have changed meanwhile.
@@ -264,7 +301,7 @@ class RoutingReconciler:
         ingress: networking.Ingress,
         certificates: dict[str, CheckedCertificate | str],
         facts: Set[HostFact],
-        lookup: RecordingLookup,
+        lookup: _RecordingLookup,
     ) -> Translation:
         services = {}
         for kind, namespace, name in self._dependencies[key]:
@@ -310,3 +347,58 @@ class RoutingReconciler:
                 self._joint_updates.wait_for(affected)
             if not self.caught_up.is_set():
                 self._initial_keys.update(dict.fromkeys(affected))
+
+
+@dataclass(slots=True)
+class _Batch:
+    """The state of one namespace whose results are held back."""
+
+    # The Ingresses that have to be reconciled again, and those among them whose reconcile has started. An
+    # Ingress is in both sets if it has become outdated again during that reconcile.
+    outdated: set[Key] = field(default_factory=set)
+    running: set[Key] = field(default_factory=set)
+    # For each Ingress, the function that makes its latest result take effect.
+    updates: dict[Key, Callable[[], None]] = field(default_factory=dict)
+
+
+class _JointUpdates:
+    """The held-back results of all namespaces.
+
+    If an Ingress gets an alias, the other Ingresses of its host have to be translated again. Until then, the
+    alias would have that Ingress's open paths without the protected paths of the others. So a namespace's
+    results are held back while one of its Ingresses is outdated in this way.
+    """
+
+    def __init__(self) -> None:
+        self._batches: dict[str, _Batch] = {}
+
+    def wait_for(self, keys: Iterable[Key]) -> None:
+        """Holds back the results of these Ingresses' namespace until each has been reconciled again."""
+        for key in keys:
+            self._batches.setdefault(key[0], _Batch()).outdated.add(key)
+
+    def reconcile_started(self, key: Key) -> None:
+        """Call it before the Ingress's dependencies are read."""
+        batch = self._batches.get(key[0])
+        if batch is not None and key in batch.outdated:
+            batch.outdated.remove(key)
+            batch.running.add(key)
+
+    def apply(self, key: Key, update: Callable[[], None]) -> None:
+        """Calls `update` at once, or later together with the other updates of the Ingress's namespace."""
+        batch = self._batches.get(key[0])
+        if batch is None:
+            update()
+        else:
+            batch.updates[key] = update
+
+    def reconcile_finished(self, key: Key) -> None:
+        """Applies the namespace's updates if this was the last reconcile that they waited for."""
+        batch = self._batches.get(key[0])
+        if batch is None:
+            return
+        batch.running.discard(key)
+        if not batch.outdated and not batch.running:
+            del self._batches[key[0]]
+            for update in batch.updates.values():
+                update()

@@ -10,9 +10,9 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, storage
 from orchestra.pb import csi_v1_pb2 as csi
 from orchestra_agent.volumes.csi import expansion_plan, node_info, specs
+from orchestra_agent.volumes.csi.context import VolumesInUse
 from orchestra_agent.volumes.csi.driver import DriverError
 from orchestra_agent.volumes.csi.expansion_plan import Expansion, plan_expansion
-from orchestra_agent.volumes.csi.in_use import VolumesInUse
 from orchestra_agent.volumes.csi.specs import Capability, Target, VolumeSpec
 from orchestra_agent.volumes.csi.state import Mount, Presence
 

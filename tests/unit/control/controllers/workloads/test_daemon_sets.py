@@ -11,7 +11,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import CONTROLLER_REVISION, DAEMON_SET, NODE
 from orchestra.objects.workloads.controller_revisions import revision_data
 from orchestra.pb import core
-from orchestra_agent.pods.pressure_admission import pressure_failure
+from orchestra_agent.pods.provisioning import pressure_failure
 from tests.unit.control.controllers.cluster import World
 from tests.unit.store.samples import sample
 

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.aio.rpc.arrival import Arrival
-from orchestra.features.mesh.control.open_nat import address_to_try
+from orchestra.features.mesh.control.assigner import address_to_try
 from orchestra.features.mesh.control.placement import observe, updated, write_location
 from orchestra.objects.exposure.nodes import PublicAddress, public_address_of
 from orchestra.pb import core

@@ -1,22 +1,32 @@
 """Applies changed files to a restic snapshot. Only changed chunks, and the trees above them, are written."""
 
+import base64
 import functools
 import hashlib
 import json
 import os
+import stat
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import cast
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.restic.nodes import Node, decode_tree, encode_tree
+from orchestra.features.backups.restic.nodes import (
+    Node,
+    decode_tree,
+    encode_mode,
+    encode_text,
+    encode_time,
+    encode_tree,
+)
 from orchestra.features.backups.restic.packs import CHUNK_BYTES_MIN, Packs
-from orchestra_agent.features.backups.copier.amending.nodes import node_of
 from orchestra_agent.features.backups.copier.amending.staging import Staging
 from orchestra_agent.features.volume_copies.copier import tree
 from orchestra_agent.features.volume_copies.copier.live.changes import ChangeTracker
 from orchestra_agent.features.volume_copies.copier.live.fingerprints import fingerprint
 from orchestra_agent.features.volume_copies.copier.live.rounds import Phase
+from orchestra_agent.features.volume_copies.copier.tree import TreeItem
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,3 +196,33 @@ class AmendedSnapshot:
                     nodes[name] = node | {"subtree": written[path]} if is_rewritten else node
             written[folder] = self._packs().add("tree", encode_tree(nodes))
         return written[b""]
+
+
+def node_of(item: TreeItem) -> Node | None:
+    """Returns a file's node without its name and content, or None for a socket.
+
+    It has no ctime, so that the next backup reads the file, even if it changes without getting new times.
+    """
+    status = item.status
+    if stat.S_ISSOCK(status.st_mode):
+        return None
+    node_type, mode = encode_mode(status.st_mode)
+    mtime = encode_time(status.st_mtime_ns)
+    node = Node(
+        type=node_type,
+        mode=mode,
+        mtime=mtime,
+        atime=mtime,
+        uid=status.st_uid,
+        gid=status.st_gid,
+        inode=status.st_ino,
+        device_id=status.st_dev,
+        size=item.entry.size,
+        links=status.st_nlink,
+        device=status.st_rdev,
+        extended_attributes=[
+            encode_text("name", each.name) | {"value": base64.b64encode(each.value).decode()}
+            for each in item.entry.attributes
+        ],
+    )
+    return node | cast(Node, encode_text("linktarget", item.entry.target))

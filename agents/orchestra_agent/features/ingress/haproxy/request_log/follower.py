@@ -11,14 +11,15 @@ import asyncio
 import contextlib
 import re
 import socket
-from collections.abc import AsyncIterator, Callable, Mapping, Set
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Set
 from typing import Final, Protocol
 
 from orchestra.base.log import get_logger
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.features.ingress.haproxy.request_log.labels import Label
+from orchestra_agent.features.ingress.haproxy.request_log.labels import Label, label_text_of
 from orchestra_agent.features.ingress.haproxy.request_log.records import RING
-from orchestra_agent.features.ingress.haproxy.request_log.worker_sampling import WorkerSampling
+from orchestra_agent.features.ingress.haproxy.request_log.sampling import BUSY_MAP, TABLE
 
 log = get_logger("proxy")
 
@@ -30,6 +31,9 @@ _REPLY_SECONDS: Final = 10.0
 # The longest time for which HAProxy lets a connection to the admin socket be idle: about 23 days.
 _IDLE_SECONDS_MAX: Final = 2_000_000
 _PROMPT: Final = b"\n> "
+_ENTRY: Final = re.compile(r" key=(\d+) .* http_req_cnt=(\d+)")
+# HAProxy's counters wrap around at this value.
+_COUNTER_RANGE: Final = 2**32
 
 
 class RecordConsumer(Protocol):
@@ -87,6 +91,59 @@ class _Prompt:
         self._connection.close()
 
 
+class _WorkerSampling:
+    """The map of busy routes and the stick table of one worker process. All methods raise OSError.
+
+    `sampling.py` explains the design.
+
+    `ask` sends a command to that worker, and returns the reply.
+    """
+
+    def __init__(self, ask: Callable[[str], Awaitable[str]]) -> None:
+        self._ask = ask
+        self._lock = asyncio.Lock()
+        # The suffixes that are in the map.
+        self._busy: Set[str] = frozenset()
+        # The key in the table of each suffix that has ever been in the map.
+        self._keys: dict[str, int] = {}
+        self._first_key = 1
+        # The table's counters when they were last read, by their keys.
+        self._counters: dict[int, int] = {}
+
+    async def reset(self) -> None:
+        """Empties the map that an earlier agent has left, and avoids that agent's keys in the table."""
+        await self._ask(f"clear map {BUSY_MAP}")
+        self._first_key = max(await self._read_table(), default=0) + 1
+
+    async def update(self, busy: Set[str]) -> Counter[str]:
+        """Replaces the map's suffixes. Returns the requests counted since the last call, by label text."""
+        async with self._lock:
+            if not busy and not self._busy:
+                return Counter()
+            for suffix in self._busy - busy:
+                await self._ask(f"del map {BUSY_MAP} {suffix}")
+            for suffix in busy - self._busy:
+                key = self._keys.setdefault(suffix, self._first_key + len(self._keys))
+                await self._ask(f"add map {BUSY_MAP} {suffix} {key}")
+            self._busy = busy
+            return self._new_requests(await self._read_table())
+
+    async def _read_table(self) -> dict[int, int]:
+        reply = await self._ask(f"show table {TABLE}")
+        return {int(key): int(value) for key, value in _ENTRY.findall(reply)}
+
+    def _new_requests(self, counters: dict[int, int]) -> Counter[str]:
+        requests: Counter[str] = Counter()
+        for suffix, key in self._keys.items():
+            if key in counters:
+                increase = (counters[key] - self._counters.get(key, 0)) % _COUNTER_RANGE
+                # A counter that has gone back belongs to a new entry: a stopping worker empties its tables.
+                is_new = increase >= _COUNTER_RANGE // 2
+                requests[label_text_of(suffix)] += counters[key] if is_new else increase
+        self._counters = counters
+        return requests
+
+
 class RecordFollower:
     """Follows the workers of one HAProxy. It needs a running event loop."""
 
@@ -97,7 +154,7 @@ class RecordFollower:
         self._tasks: set[asyncio.Task[None]] = set()
         self._newest: asyncio.Task[None] | None = None
         # That of the newest worker. It is None during a reload.
-        self._sampling: WorkerSampling | None = None
+        self._sampling: _WorkerSampling | None = None
         # Whether nobody has read the newest worker's messages yet. Otherwise those in its buffer may have
         # been counted, for example by the agent before its restart, and are skipped.
         self._is_unread = False
@@ -121,7 +178,7 @@ class RecordFollower:
                 async with asyncio.timeout(_REPLY_SECONDS):
                     control = _Prompt(connections.enter_context(connect()))
                     await control.ask("prompt")
-                    sampling = WorkerSampling(control.ask)
+                    sampling = _WorkerSampling(control.ask)
                     await sampling.reset()
                     stream = connections.enter_context(connect())
                     # `-n` skips the messages that are in the buffer.
@@ -157,7 +214,7 @@ class RecordFollower:
             self._sampling = sampling
             raise
 
-    async def _end_sampling(self, sampling: WorkerSampling) -> None:
+    async def _end_sampling(self, sampling: _WorkerSampling) -> None:
         try:
             async with asyncio.timeout(_REPLY_SECONDS):
                 self.consumer.consume_counts(await sampling.update(frozenset()))
@@ -171,7 +228,7 @@ class RecordFollower:
         self._newest = None
         self._sampling = None
 
-    async def _follow(self, control: _Prompt, stream: socket.socket, sampling: WorkerSampling) -> None:
+    async def _follow(self, control: _Prompt, stream: socket.socket, sampling: _WorkerSampling) -> None:
         """Reads a worker's messages until it has ended."""
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -189,7 +246,7 @@ class RecordFollower:
             self.consumer.consume(messages)
             await asyncio.sleep(_PAUSE_SECONDS if len(data) < _READ_BYTES // 4 else 0)
 
-    async def _poll(self, control: _Prompt, stream: socket.socket, sampling: WorkerSampling) -> None:
+    async def _poll(self, control: _Prompt, stream: socket.socket, sampling: _WorkerSampling) -> None:
         """Updates the sampling, and ends the stream once the worker is stopping and has no more clients."""
         while True:
             await asyncio.sleep(_POLL_SECONDS)

@@ -2,21 +2,29 @@
 
 import contextlib
 import enum
+import fcntl
 import itertools
 import math
 import os
+import struct
 import time
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Final, Protocol
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes.pauses import OTHER_WRITERS, PAUSE_TOO_SHORT
 from orchestra.pb.copies_v1_pb2 import CopyResult
-from orchestra_agent.features.volume_copies.copier.live import reflinks
 from orchestra_agent.features.volume_copies.copier.live.changes import ChangeTracker, is_settled
 from orchestra_agent.features.volume_copies.copier.live.policy import CopyPolicy, Pause
 from orchestra_agent.features.volume_copies.copier.pause import PauseFailed
-from orchestra_agent.features.volume_copies.copier.tree import TreeItem, errors_with_path, opened, shown_path
+from orchestra_agent.features.volume_copies.copier.tree import (
+    TreeItem,
+    errors_with_path,
+    handle_of,
+    opened,
+    shown_path,
+)
 
 # The rounds before the pause end early once one is short, or takes more than this share of the one before.
 _ROUNDS_MAX: Final = 4
@@ -28,6 +36,12 @@ _SHORT_PAUSE_SECONDS: Final = 5.0
 # Smaller files are read faster than they are cloned. Each snapshot takes a file descriptor.
 _SNAPSHOT_BYTES_MIN: Final = 1 << 20
 _SNAPSHOTS_MAX: Final = 1000
+# Source: ioctl_ficlone(2) and ioctl_iflags(2). The numbers of the latter contain the size of a long.
+_FICLONE: Final = 0x40049409
+_FS_IOC_GETFLAGS: Final = 0x80006601 | struct.calcsize("l") << 16
+_FS_IOC_SETFLAGS: Final = 0x40006602 | struct.calcsize("l") << 16
+_FS_NOCOW_FL: Final = 0x800000
+_UNNAMED: Final = os.O_TMPFILE | os.O_RDWR
 
 
 class Phase(enum.Enum):
@@ -94,7 +108,7 @@ class _Rounds:
     def __init__(self, copy: Copy, tracker: ChangeTracker) -> None:
         self._copy = copy
         self._tracker = tracker
-        self._has_reflinks = reflinks.has_reflinks(tracker.root)
+        self._has_reflinks = has_reflinks(tracker.root)
 
     def update(self, items: Iterable[TreeItem], phase: Phase) -> None:
         for item in items:
@@ -119,7 +133,7 @@ class _Rounds:
                     began = time.monotonic()
                     for item in self._tracker.items(self._tracker.take_changes()):
                         may_clone = self._gets_snapshot(item) and len(snapshots) < _SNAPSHOTS_MAX
-                        snapshot = reflinks.snapshot_of(item, root, stack) if may_clone else None
+                        snapshot = _snapshot_of(item, root, stack) if may_clone else None
                         if snapshot:
                             snapshots.append(snapshot)
                         else:
@@ -144,3 +158,33 @@ class _Rounds:
             os.fdatasync(fd)
         self._tracker.report_again(item.entry.path)
         return True
+
+
+def has_reflinks(folder: Path) -> bool:
+    try:
+        with opened(folder, _UNNAMED) as source, opened(folder, _UNNAMED) as target:
+            fcntl.ioctl(target, _FICLONE, source)
+    except OSError:
+        return False
+    return True
+
+
+def _snapshot_of(item: TreeItem, folder: Path, stack: contextlib.ExitStack) -> TreeItem | None:
+    """Returns an item with the file's present content, valid until `stack` closes, or None on a failure.
+
+    A snapshot is a file without a name, so nothing is left behind if the process is killed.
+    """
+    try:
+        target = stack.enter_context(opened(folder, _UNNAMED))
+        with opened(item.handle, os.O_RDONLY) as source:
+            # btrfs clones only between files that agree in `chattr +C`, which is common for databases.
+            if (_flags(source) ^ _flags(target)) & _FS_NOCOW_FL:
+                fcntl.ioctl(target, _FS_IOC_SETFLAGS, struct.pack("I", _flags(target) ^ _FS_NOCOW_FL))
+            fcntl.ioctl(target, _FICLONE, source)
+    except OSError:
+        return None
+    return item._replace(handle=handle_of(target))
+
+
+def _flags(fd: int) -> int:
+    return int(struct.unpack("I", fcntl.ioctl(fd, _FS_IOC_GETFLAGS, bytes(4)))[0])

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from orchestra.features.ingress.control.gateways.plans.backend_refs import resolve_backend_ref
 from orchestra.features.ingress.control.gateways.plans.gateways import GatewayPlan
 from orchestra.features.ingress.control.gateways.plans.hostnames import intersection
 from orchestra.features.ingress.control.gateways.plans.inputs import (
@@ -11,17 +12,18 @@ from orchestra.features.ingress.control.gateways.plans.inputs import (
     LISTENER_SET,
     RESOLVED,
     STREAM_ROUTE_KINDS,
+    UDP_ROUTE,
     ConditionValue,
     Fact,
     Json,
     ParsedResource,
     PlanInputs,
     ResourceRef,
+    UnresolvedReference,
 )
 from orchestra.features.ingress.control.gateways.plans.listener_sets import parent_of
 from orchestra.features.ingress.control.gateways.plans.listeners import Listener, allows_namespace
 from orchestra.features.ingress.control.gateways.plans.rules import RouteRules, RouteTooLarge
-from orchestra.features.ingress.control.gateways.plans.streams import StreamRules
 from orchestra.features.ingress.control.gateways.plans.tls_policies import BackendSecurity
 from orchestra.features.ingress.control.gateways.plans.udp import UdpPort, UdpRoute
 from orchestra.features.ingress.control.route_table import (
@@ -78,6 +80,46 @@ class _Parent(NamedTuple):
     gateway: GatewayPlan
 
 
+class _StreamRules:
+    """The compiled rules of a TLSRoute, a TCPRoute or a UDPRoute, with some attributes of `RouteRules`.
+
+    These routes forward a "stream": a whole TCP connection, or a flow of UDP datagrams. They have no matches
+    and no filters. The nodes' proxies forward the connections, and `udp.py` explains what happens to
+    datagrams.
+
+    Early versions of these kinds allow several rules. Nothing tells them apart, so their backends are merged.
+    BackendTLSPolicies apply only if `security` is given.
+    """
+
+    # No rule is ever dropped, because a rule has nothing but backends.
+    dropped: Sequence[str] = ()
+    remarks: Sequence[str] = ()
+    are_all_dropped = False
+
+    def __init__(self, route: ParsedResource, inputs: PlanInputs, security: BackendSecurity | None) -> None:
+        # The route's condition ResolvedRefs, which describes the first invalid backendRef.
+        self.resolved = RESOLVED
+        # An invalid backendRef is a backend without a Service. Its share of the connections is rejected.
+        self.backends: list[routes.Backend] = []
+        protocol = "UDP" if route.ref.kind == UDP_ROUTE else "TCP"
+        for rule in route.spec.get("rules", ()):
+            for reference in rule.get("backendRefs", ()):
+                try:
+                    namespace, service, port = resolve_backend_ref(route.ref, reference, inputs, protocol)
+                    backend = routes.Backend(namespace=namespace, service=service, port=port.port)
+                    if security is not None:
+                        security.apply(backend, port.name)
+                except UnresolvedReference as error:
+                    if self.resolved.is_true:
+                        self.resolved = error.condition
+                    backend = routes.Backend()
+                backend.weight = reference.get("weight", 1)
+                if backend.weight:
+                    self.backends.append(backend)
+        # The size of the encoded backends, in bytes.
+        self.size = sum(backend.ByteSize() for backend in self.backends)
+
+
 class _RuleVariants:
     """A route's rules, compiled once for each way in which its listeners connect to the backends.
 
@@ -92,19 +134,19 @@ class _RuleVariants:
         self._has_streams = route.ref.kind in STREAM_ROUTE_KINDS
         # The rules for every listener that needs no variant.
         self.default = (
-            StreamRules(route, inputs, None) if self._has_streams else RouteRules(route, inputs, security)
+            _StreamRules(route, inputs, None) if self._has_streams else RouteRules(route, inputs, security)
         )
         # The variants, by the client certificate's PEM.
-        self._variants: dict[bytes, RouteRules | StreamRules] = {}
+        self._variants: dict[bytes, RouteRules | _StreamRules] = {}
 
-    def at(self, gateway: GatewayPlan, listener: Listener) -> RouteRules | StreamRules:
+    def at(self, gateway: GatewayPlan, listener: Listener) -> RouteRules | _StreamRules:
         """Returns the rules for one listener."""
         pem = gateway.identity.pem
         needs_variant = listener.has_tls if self._has_streams else bool(pem and self._security.relevant)
         if not needs_variant:
             return self.default
         if pem not in self._variants:
-            rules_type = StreamRules if self._has_streams else RouteRules
+            rules_type = _StreamRules if self._has_streams else RouteRules
             self._variants[pem] = rules_type(self._route, self._inputs, self._security.presenting(pem))
         return self._variants[pem]
 
@@ -135,7 +177,7 @@ def plan_route(
         plan.resolved = rules.resolved
         plan.dropped = rules.dropped
         plan.remarks = rules.remarks
-        if isinstance(rules, StreamRules) and asks_for_sign_in(route.metadata.annotations):
+        if isinstance(rules, _StreamRules) and asks_for_sign_in(route.metadata.annotations):
             why = f"The proxy sees no HTTP requests of a {route.ref.kind}, so it cannot enforce {SIGN_IN}"
         elif rules.are_all_dropped:
             why = f"No rule can be served. {'; '.join(rules.dropped)}"
@@ -222,7 +264,7 @@ def _attach(
         hosts=hosts,
         requires_sign_in=asks_for_sign_in(route.metadata.annotations),
     )
-    if udp_ports and isinstance(variants.default, StreamRules):
+    if udp_ports and isinstance(variants.default, _StreamRules):
         plan.udp = UdpRoute(route.created, udp_ports, variants.default.backends)
 
 
@@ -230,9 +272,9 @@ def _serves_udp(gateway: GatewayPlan, listener: Listener) -> bool:
     return listener.is_udp and listener.accepted.is_true and listener.port in gateway.udp_ports
 
 
-def _host_part(route: ResourceRef, rules: RouteRules | StreamRules, listener: Listener) -> HostPart:
+def _host_part(route: ResourceRef, rules: RouteRules | _StreamRules, listener: Listener) -> HostPart:
     """Returns what a route contributes to each of its hosts at a listener."""
-    if isinstance(rules, StreamRules):
+    if isinstance(rules, _StreamRules):
         stream = routes.Stream(source=str(route), backends=rules.backends, terminates_tls=listener.has_tls)
         return HostPart(stream=stream)
     settings = listener.client_certificates
