@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 from orchestra.apiserver import scaling
 from orchestra.apiserver.admission.configurations import Authorize, ConfigurationCache
 from orchestra.apiserver.admission.contract import Plugin
+from orchestra.apiserver.admission.plugins.ingress_classes import AnnotationWarnings
 from orchestra.apiserver.admission.plugins.namespaces import PERMANENT_NAMESPACES
 from orchestra.apiserver.admission.policy.reviewer import PolicyReviewer
 from orchestra.apiserver.admission.reviewing import ReviewDispatcher, Reviewer
@@ -92,6 +93,7 @@ class ObjectStore(PodWriter):
         encrypts: Callable[[Kind], bool] = lambda kind: False,
         webhooks: WebhookReviewer | None = None,
         bundled_definitions: Iterable["CustomDefinition"] = (),
+        ingress_warnings: AnnotationWarnings = lambda ingress: (),
     ) -> None:
         self.store = store
         self.encrypts = encrypts
@@ -99,6 +101,7 @@ class ObjectStore(PodWriter):
         self.remote = remote or ExtensionClient()
         self._plugins = plugins
         self._reviewers = reviewers
+        self._ingress_warnings = ingress_warnings
         decoder = decoder or ObjectDecoder()
         rng = rng or random.Random()
         self.crd_cache = crd_cache or DefinedKinds(GuardedStore(store), self.kinds, rng, bundled_definitions)
@@ -121,6 +124,7 @@ class ObjectStore(PodWriter):
                 self.converted,
             ),
             self.crd_cache,
+            ingress_warnings,
         )
         self._watch_cache = WatchCache(store, self.decoder)
 
@@ -144,6 +148,7 @@ class ObjectStore(PodWriter):
             reviewers=self._reviewers,
             configurations=self.review_dispatcher.configurations,
             webhooks=self.webhooks,
+            ingress_warnings=self._ingress_warnings,
         )
         guarded.guarded_store.barrier = self.guarded_store.barrier
         return guarded

@@ -34,7 +34,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.backups.setup import MasterBackups
-from orchestra.features.compose.control.setup import add_docker_socket
+from orchestra.features.compose.control.setup import add_docker_socket, record_deployers
 from orchestra.features.diagnosis.control.history.changes import ChangeRecorder
 from orchestra.features.registry.api.disk import FOLDER
 from orchestra.features.registry.api.service import RegistryService
@@ -45,7 +45,7 @@ from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import connect_gate
-from orchestra.master.services import FeatureServices
+from orchestra.master.services import FeatureServices, ingress_warnings
 from orchestra.master.settings import MasterSettings, host_of
 from orchestra.master.store_format import StoreMigrator, refuse_newer_format
 from orchestra.master.tree.server import start_access_actors, start_api_actors, start_member_actors
@@ -212,7 +212,15 @@ async def _assemble(
         secrets = EncryptedStore(backend.store, backend.gate.keys)
         # The lambda selects the kinds whose field values must be kept out of the dashboard's history.
         parts.changes = ChangeRecorder(clock, lambda kind: kind is SECRET or secrets.encrypts(kind))
-        objects = await connect_gate(backend, settings, clock, secrets, parts.changes)
+        objects = await connect_gate(
+            backend,
+            settings,
+            clock,
+            secrets,
+            parts.changes,
+            ingress_warnings=ingress_warnings,
+            record_deployers=record_deployers,
+        )
         objects.guarded_store.barrier = WriteBarrier("this master has not read or migrated the store yet")
         election = backend.election
         gate = backend.gate

@@ -15,6 +15,7 @@ from orchestra.aio.rpc.contract import LocalAccess
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.admission import controller_plugins
 from orchestra.apiserver.admission.contract import Plugin
+from orchestra.apiserver.admission.plugins.ingress_classes import AnnotationWarnings
 from orchestra.apiserver.bundled import bundled_definitions
 from orchestra.base.addresses import LOCAL_API_HOST, is_loopback
 from orchestra.base.clock import Clock
@@ -25,7 +26,7 @@ from orchestra.master.backend import StoreBackend
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import trust_v1_pb2 as pb
-from orchestra.security.access.admission.plugins import caller_plugins, calling_author
+from orchestra.security.access.admission.plugins import RecordDeployers, caller_plugins, calling_author
 from orchestra.security.access.admission.validating_policies import authorize
 from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
@@ -109,6 +110,8 @@ async def connect_gate(
     clock: Clock,
     encrypted_store: EncryptedStore,
     *last_plugins: Plugin,
+    ingress_warnings: AnnotationWarnings,
+    record_deployers: RecordDeployers | None = None,
 ) -> ObjectStore:
     """Connects the gate to the store, and returns the object store of the APIs.
 
@@ -116,7 +119,7 @@ async def connect_gate(
     """
     gate = backend.gate
     keys = backend.gate.keys
-    plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store), *last_plugins)
+    plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store, record_deployers), *last_plugins)
     objects = ObjectStore(
         encrypted_store,
         clock=clock,
@@ -126,6 +129,7 @@ async def connect_gate(
         authorize=partial(authorize, gate),
         author=partial(calling_author, gate, encrypted_store),
         bundled_definitions=bundled_definitions(),
+        ingress_warnings=ingress_warnings,
     )
     credentials = CredentialCache(backend.store, keys, clock, backend.names)
     authorizer = CachingAuthorizer(objects)

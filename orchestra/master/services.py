@@ -1,6 +1,7 @@
-"""The table of the features' gRPC services."""
+"""The table of the features' gRPC services, and their other parts in the API."""
 
 from functools import partial
+from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.api.grpc.server import GrpcApi
@@ -12,6 +13,9 @@ from orchestra.features.maintenance.api import DRAINS, DrainsService
 from orchestra.features.mesh.api import SITES, SitesService
 from orchestra.features.registry.api.service import RegistryService
 from orchestra.pb import api_v1_pb2 as api
+
+if TYPE_CHECKING:
+    from orchestra.pb import networking
 
 
 class FeatureServices:
@@ -37,6 +41,12 @@ class FeatureServices:
         self.faults = FaultsService(objects, agents, forwarding, server.info, server.members)
         server.add(FAULTS, self.faults)
         server.add(FAULT_HOLDERS, self.faults)
+
+
+def ingress_warnings(ingress: "networking.Ingress") -> list[str]:
+    from orchestra.features.ingress.model.annotations.parsing import messages_for_author
+
+    return messages_for_author(ingress)
 
 
 async def _home_root(objects: ObjectStore) -> api.HomeRootResponse:

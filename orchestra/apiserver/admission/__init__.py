@@ -13,6 +13,7 @@ from orchestra.apiserver.admission.contract import Plugin
 from orchestra.apiserver.admission.lookups import LookupCache
 from orchestra.apiserver.admission.plugins.devices import DeviceAdminAccess
 from orchestra.apiserver.admission.plugins.ingress_classes import (
+    AnnotationWarnings,
     DefaultIngressClass,
     IngressWarnings,
     PolicyForOtherController,
@@ -59,7 +60,11 @@ from orchestra.apiserver.allocators.node_ports import NodePortAllocator
 
 
 def built_in_plugins(
-    lookups: LookupCache, ports: NodePortAllocator, addresses: ClusterIpAllocator, suffix: Callable[[], str]
+    lookups: LookupCache,
+    ports: NodePortAllocator,
+    addresses: ClusterIpAllocator,
+    suffix: Callable[[], str],
+    ingress_warnings: AnnotationWarnings,
 ) -> tuple[Plugin[Any], ...]:
     """Returns the plugins that every store of API objects has. A plugin may apply to only some kinds.
 
@@ -91,7 +96,7 @@ def built_in_plugins(
         DerivedLeaseExists(lookups),
         ResizeOnNode(lookups),
         DefaultIngressClass(lookups),
-        IngressWarnings(lookups),
+        IngressWarnings(lookups, ingress_warnings),
         DnsSettingsWarnings(lookups),
         PolicyForOtherController(lookups),
         UnservedTraefikRoute(lookups),

@@ -17,6 +17,7 @@ from orchestra.apiserver.admission.lookups import LookupCache
 from orchestra.apiserver.admission.plugins.bundled_kinds import BundledKindTakeover
 from orchestra.apiserver.admission.plugins.cluster_limits import ClusterLimits
 from orchestra.apiserver.admission.plugins.exposure import ExposureScopes, keep_private
+from orchestra.apiserver.admission.plugins.ingress_classes import AnnotationWarnings
 from orchestra.apiserver.admission.plugins.namespaces import NamespaceLifecycle
 from orchestra.apiserver.admission.plugins.own_names import OwnNames
 from orchestra.apiserver.admission.plugins.protections import EnforceableProtections
@@ -96,6 +97,7 @@ class Writer:
         kinds: Registry,
         make_review_dispatcher: Callable[[LookupCache], ReviewDispatcher],
         crd_cache: DefinedKinds,
+        ingress_warnings: AnnotationWarnings,
     ) -> None:
         """Creates the parts of the write chain."""
         self.clock = clock
@@ -108,7 +110,7 @@ class Writer:
         self._committer = Committer(store, decoder, clock, rng)
         self._suffix = partial(lifecycle.random_suffix, rng.choices)
         built_in = admission.built_in_plugins(
-            self._lookups, NodePortAllocator(store, rng), self._cluster_ips, self._suffix
+            self._lookups, NodePortAllocator(store, rng), self._cluster_ips, self._suffix, ingress_warnings
         )
         self._managers = FieldManagers(kinds, clock)
         self.review_dispatcher = make_review_dispatcher(self._lookups)

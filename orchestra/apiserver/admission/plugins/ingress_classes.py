@@ -4,10 +4,11 @@ Besides its OWN_CLASS, Orchestra serves the classes "nginx" and "traefik" while 
 installed.
 """
 
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from orchestra.apiserver.admission.contract import CREATE, UPDATE, Operation, Request
-from orchestra.apiserver.admission.lookups import LookupPlugin
+from orchestra.apiserver.admission.lookups import LookupCache, LookupPlugin
 from orchestra.objects.exposure.verdicts import EXPOSURE, PUBLIC
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, NETWORK_POLICY, Kind
 from orchestra.objects.network.ingress_classes import (
@@ -22,6 +23,9 @@ from orchestra.objects.own_names import RESTORER
 
 if TYPE_CHECKING:
     from orchestra.pb import custom, networking
+
+# Returns what the author of an Ingress that Orchestra serves should know about its annotations.
+AnnotationWarnings = Callable[["networking.Ingress"], Iterable[str]]
 
 # What Orchestra serves in place of each kind of Traefik's routes.
 _REPLACEMENTS: Final = {
@@ -57,6 +61,10 @@ class IngressWarnings(LookupPlugin["networking.Ingress"]):
     kinds = (INGRESS,)
     operations = (CREATE, UPDATE)
 
+    def __init__(self, lookups: LookupCache, of_annotations: AnnotationWarnings) -> None:
+        super().__init__(lookups)
+        self._of_annotations = of_annotations
+
     async def admit(self, request: "Request[networking.Ingress]") -> None:
         name = class_of(request.obj)
         if not name:
@@ -65,9 +73,7 @@ class IngressWarnings(LookupPlugin["networking.Ingress"]):
         classes = [] if name == OWN_CLASS else await self._lookups.list_uncached(INGRESS_CLASS)
         served = served_names(classes)
         if name == OWN_CLASS or name in served:
-            from orchestra.features.ingress.model.annotations.parsing import messages_for_author
-
-            for message in messages_for_author(request.obj):
+            for message in self._of_annotations(request.obj):
                 request.warn_if_stored(message)
             return
         _refuse_unenforced(request, name)

@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING
 from orchestra.aio.loading import import_in_thread
 from orchestra.api.grpc.agent_service import AnswerQuery
 from orchestra.api.grpc.server import GrpcApi
+from orchestra.apiserver.admission.contract import Request
+from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.filters.gate import Gate
 
 if TYPE_CHECKING:
@@ -32,3 +34,9 @@ def add_docker_socket(server: GrpcApi, gate: Gate) -> None:
         return queries.answer
 
     server.agents.container_queries = load
+
+
+async def record_deployers(gate: Gate, store: EncryptedStore, request: Request) -> None:
+    from orchestra.features.compose.api import deployers
+
+    await deployers.record_deployers(gate, store, request)

@@ -5,7 +5,7 @@ They find the caller in the context variable `CALLER`. A right is one verb on on
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from itertools import islice
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -76,7 +76,13 @@ _SHOWN_MAX: Final = 10
 _TIME_SLICE_SECONDS: Final = 0.002
 
 
-def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]:
+# Adds the annotation DEPLOYERS to a pod or a pod template that asks for Docker's socket.
+RecordDeployers = Callable[[Gate, EncryptedStore, Request], Awaitable[None]]
+
+
+def caller_plugins(
+    gate: Gate, store: EncryptedStore, record_deployers: RecordDeployers | None
+) -> tuple[Plugin[Any], ...]:
     """Returns the admission plugins that depend on the caller, in the order in which they run."""
     return (
         AuditedObject(gate, store),
@@ -90,7 +96,7 @@ def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]
         PodCertificateRequests(gate, store),
         GatewaySlices(gate, store),
         ClaimStatusRights(gate, store),
-        RecordedDeployers(gate, store),
+        RecordedDeployers(gate, store, record_deployers),
         TrustedFilesOrigin(gate, store),
         PodSecurityWarnings(gate, store),
         RestoredObjects(gate),
@@ -238,6 +244,10 @@ class CallerObjectLimit(_CallerPlugin):
 class RecordedDeployers(_CallerPlugin):
     """Records who has written a pod or a pod template that has Docker's socket."""
 
+    def __init__(self, gate: Gate, store: EncryptedStore, record: RecordDeployers | None) -> None:
+        super().__init__(gate, store)
+        self._record = record
+
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         # A pod's status and its binding can change its annotations too.
         has_template = kind.is_built_in and not subresource and template_of(kind.new()) is not None
@@ -247,10 +257,8 @@ class RecordedDeployers(_CallerPlugin):
         template = request.obj if request.kind is POD else template_of(request.obj)
         assert template is not None
         annotations = template.metadata.annotations
-        if DOCKER_SOCKET in annotations:
-            from orchestra.features.compose.api.deployers import record_deployers
-
-            await record_deployers(self._gate, self._store, request)
+        if DOCKER_SOCKET in annotations and self._record is not None:
+            await self._record(self._gate, self._store, request)
         elif DEPLOYERS in annotations:
             del annotations[DEPLOYERS]
 

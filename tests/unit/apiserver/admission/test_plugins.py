@@ -1,17 +1,29 @@
 """Admission of pods, PriorityClasses, RuntimeClasses and Ingresses."""
 
+import random
+
 import pytest
 
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.admission import controller_plugins
 from orchestra.apiserver.options import WriteOptions
 from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
+from orchestra.master.services import ingress_warnings
 from orchestra.objects.kinds import NODE, POD, PRIORITY_CLASS, RUNTIME_CLASS
 from orchestra.objects.traffic.other_controllers import admitted_class
 from orchestra.pb import core, networking, scheduling
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.features.ingress.control.leader import ingress
+
+
+@pytest.fixture
+async def objects(store: MemoryStore, clock: ManualClock) -> ObjectStore:
+    made = ObjectStore(store, clock=clock, rng=random.Random(7), ingress_warnings=ingress_warnings)
+    await made.ensure_namespaces()
+    return made
+
+
 from tests.unit.store.samples import pod, sample
 
 
