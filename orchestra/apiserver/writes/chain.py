@@ -39,7 +39,6 @@ from orchestra.apiserver.writes.commit import (
     is_pending,
 )
 from orchestra.apiserver.writes.operations import CreateWrite, UpdateWrite, WriteRequest
-from orchestra.apiserver.writes.retrier import _keep_hidden_annotations
 from orchestra.base.clock import Clock
 from orchestra.base.errors import (
     AlreadyExists,
@@ -390,3 +389,14 @@ def _send_warnings(request: WriteRequest) -> None:
     if request.write_options.kubernetes_wording:
         for each in request.warnings():
             request.write_options.warn(str(each))
+
+
+def _keep_hidden_annotations(request: WriteRequest) -> None:
+    """Restores the annotations that an update lacks because the API has hidden them from this client."""
+    from orchestra.objects.ownership.hidden_annotations import hidden_from
+
+    stored = request.existing.metadata.annotations
+    for key in hidden_from(
+        request.write_options.manager, request.write_options.hidden_annotations, request.existing
+    ):
+        request.obj.metadata.annotations.setdefault(key, stored[key])

@@ -181,14 +181,3 @@ class Retrier:
         if isinstance(written, WriteConflict):
             return None if written.kv is pending else written
         return None if is_pending(int(written.obj.metadata.resourceVersion)) else written
-
-
-def _keep_hidden_annotations(request: WriteRequest) -> None:
-    """Restores the annotations that an update lacks because the API has hidden them from this client."""
-    from orchestra.objects.ownership.hidden_annotations import hidden_from
-
-    stored = request.existing.metadata.annotations
-    for key in hidden_from(
-        request.write_options.manager, request.write_options.hidden_annotations, request.existing
-    ):
-        request.obj.metadata.annotations.setdefault(key, stored[key])
