@@ -15,6 +15,7 @@ from orchestra.pb import core, networking, scheduling
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.features.ingress.control.leader import ingress
+from tests.unit.store.samples import pod, sample
 
 
 @pytest.fixture
@@ -22,9 +23,6 @@ async def objects(store: MemoryStore, clock: ManualClock) -> ObjectStore:
     made = ObjectStore(store, clock=clock, rng=random.Random(7), ingress_warnings=ingress_warnings)
     await made.ensure_namespaces()
     return made
-
-
-from tests.unit.store.samples import pod, sample
 
 
 def priority_class(name: str, value: int, *, default: bool = False) -> scheduling.PriorityClass:
