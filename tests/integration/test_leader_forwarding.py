@@ -65,7 +65,7 @@ class Master:
         self.server = GrpcApi(
             objects, MasterInfo(name), leader=lambda: contest.leader, leader_changed=contest.changed
         )
-        FeatureServices(self.server)
+        self.services = FeatureServices(self.server)
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
@@ -246,7 +246,8 @@ async def test_a_caller_in_the_master_gets_the_same_message_or_error_on_a_follow
 async def test_each_method_for_the_leader_is_an_rpc_of_its_service_and_is_forwarded() -> None:
     async with masters(1) as (one,):
         one.contest.set(Leader("m2", "127.0.0.1:1"))
-        services = [each for each in vars(one.server).values() if isinstance(each, LeaderService)]
+        owners = one.server, one.services, one.services.backups
+        services = [each for it in owners for each in vars(it).values() if isinstance(each, LeaderService)]
         methods = [
             (getattr(service, name), service.descriptor.methods_by_name[name])
             for service in services
