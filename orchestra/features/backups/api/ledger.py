@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
-from typing import Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
@@ -13,47 +13,22 @@ from orchestra.informers import Informers
 from orchestra.pb import ledger_v1_pb2 as pb
 from orchestra.pb import recovery_v1_pb2 as recovery
 
+if TYPE_CHECKING:
+    from orchestra.features.backups.control.coverage.service import Coverage
+    from orchestra.features.backups.control.enabling.switch import BackupSwitch
+    from orchestra.features.backups.control.recovery.runner import RecoveryRunner
+    from orchestra.features.backups.control.reporting import BackupReporter
+
 BACKUP_LEDGER: Final = pb.DESCRIPTOR.services_by_name["BackupLedger"]
 RECOVERY: Final = recovery.DESCRIPTOR.services_by_name["Recovery"]
-
-# Calls CheckMaster at an API address, with a timeout in seconds. Raises: ApiError.
-AskMaster = Callable[[str, float], Awaitable[pb.MasterCheck]]
-
-
-class Reporter(Protocol):
-    """The leader's side of the service."""
-
-    async def report(self, request: pb.ReportRequest, informers: Informers) -> pb.Report: ...
-
-    async def back_up(self, request: pb.BackUpRequest) -> pb.BackUpResponse: ...
-
-
-class Switch(Protocol):
-    """Turns backups on and off."""
-
-    async def enable(self, request: pb.EnableRequest, ask: AskMaster) -> pb.EnableResponse: ...
-
-    async def change_password(self, request: pb.ChangePasswordRequest) -> pb.EnableResponse: ...
-
-    async def disable(self) -> pb.DisableResponse: ...
-
-    async def check_master(self) -> pb.MasterCheck: ...
-
-
-class Chooser(Protocol):
-    """Shows and changes what backups cover."""
-
-    async def preview(self) -> pb.Preview: ...
-
-    async def choose(self, request: pb.ChooseRequest, informers: Informers) -> pb.ChooseResponse: ...
 
 
 class LedgerParts(NamedTuple):
     """The parts that answer the service, each loaded at its first use."""
 
-    reporter: Callable[[], Awaitable[Reporter]]
-    switch: Callable[[], Awaitable[Switch]]
-    chooser: Callable[[], Awaitable[Chooser]]
+    reporter: Callable[[], Awaitable["BackupReporter"]]
+    switch: Callable[[], Awaitable["BackupSwitch"]]
+    chooser: Callable[[], Awaitable["Coverage"]]
 
 
 class _Leader(NamedTuple):
@@ -114,21 +89,7 @@ class BackupLedgerService(LeaderService[_Leader]):
         return pb.MasterCheck.FromString(answer)
 
 
-class Recoverer(Protocol):
-    """The leader's side of the service Recovery."""
-
-    async def list(self, selection: recovery.Selection) -> recovery.Listing: ...
-
-    def read(self, selection: recovery.Selection) -> AsyncGenerator[recovery.Chunk, None]: ...
-
-    async def restore(self, request: recovery.RestoreRequest) -> recovery.Run: ...
-
-    def get_run(self, request: recovery.RunRequest) -> recovery.Run: ...
-
-    def cancel_run(self, request: recovery.RunRequest) -> recovery.Run: ...
-
-
-_LoadRecoverer = Callable[[], Awaitable[Recoverer]]
+_LoadRecoverer = Callable[[], Awaitable["RecoveryRunner"]]
 
 
 class RecoveryService(LeaderService[_LoadRecoverer]):

@@ -1,7 +1,7 @@
 """Turns backups on and off, and begins a change of their password."""
 
 import asyncio
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -14,7 +14,6 @@ from orchestra.base.errors import (
     UsageError,
 )
 from orchestra.base.log import get_logger
-from orchestra.features.backups.api.ledger import AskMaster
 from orchestra.features.backups.control import progress, validation
 from orchestra.features.backups.control.enabling import record
 from orchestra.features.backups.control.job import OtherSeries, ProbeJob, run_in_child
@@ -41,6 +40,9 @@ _OPEN_CLUSTER: Final = (
 
 # Each master's answer, by its name.
 MasterChecks = Mapping[str, pb.MasterCheck | ApiError]
+
+# Calls CheckMaster at an API address, with a timeout in seconds. Raises: ApiError.
+AskMaster = Callable[[str, float], Awaitable[pb.MasterCheck]]
 
 
 def obstacles(checks: MasterChecks) -> Iterator[str]:
