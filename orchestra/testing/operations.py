@@ -1,22 +1,33 @@
 """What a test does with its cluster. `Cluster` and `AsyncCluster` offer each of these methods."""
 
+import asyncio
 import os
 import shlex
 import textwrap
-from collections.abc import Sequence
+import time
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, TypeAlias
 
-from orchestra.objects.kinds import POD
+from orchestra.base.errors import OrchestraError
+from orchestra.client import Client
+from orchestra.client.waiting.readiness import wait_for_object
+from orchestra.client.waiting.unready import unready_reason
+from orchestra.features.chaos.engine.applications import DAEMON_SET, Inventory, applications_of
+from orchestra.features.chaos.engine.survey import read_inventory
+from orchestra.features.chaos.engine.weaknesses import services_of
+from orchestra.objects.kinds import DAEMON_SET as DAEMON_SET_KIND
+from orchestra.objects.kinds import JOB, POD, ApiObject, kind_of
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.testing.errors import ClusterError
 from orchestra.testing.machines.machine import Machine
-from orchestra.testing.readiness import wait_for_applications
 from orchestra.testing.running import RunningCluster
 
 Source: TypeAlias = str | os.PathLike[str]
 # The limit for a command, which may build or pull large images.
 _COMMAND_SECONDS: Final = 900.0
 _READY_SECONDS: Final = 120.0
+_POLL_SECONDS: Final = 0.1
 
 
 def _words_of(command: str | Sequence[Source]) -> list[str]:
@@ -87,7 +98,7 @@ class Operations:
         for their replacements. Raises: ClusterError, which says what is missing.
         """
         cluster = self._cluster
-        await wait_for_applications(cluster.client, namespace, cluster.faults.silent_machines(), timeout)
+        await _wait_for_applications(cluster.client, namespace, cluster.faults.silent_machines(), timeout)
 
     async def address(
         self, service: str, port: int | str | None = None, *, namespace: str = "default"
@@ -143,3 +154,58 @@ class Operations:
             + await describe_cluster(cluster.client, cluster.run, machines, had_faults=cluster.had_faults)
             + f"Until the test ends: KUBECONFIG={cluster.environment['KUBECONFIG']}\n"
         )
+
+
+def _unready_applications(inventory: Inventory, silent_nodes: Collection[str]) -> Mapping[str, str]:
+    """Returns why each application lacks ready pods, by its key.
+
+    The masters take seconds to notice a silent node, so its pods do not count even if they look ready.
+    """
+    found = {}
+    for application in applications_of(inventory):
+        stranded = [pod for pod in application.pods if pod.spec.nodeName in silent_nodes]
+        others = [pod for pod in application.pods if pod.spec.nodeName not in silent_nodes]
+        desired = application.desired
+        if application.kind == DAEMON_SET:
+            desired = min(desired, len(others)) if stranded else desired
+        ready = sum(map(is_ready, others))
+        if ready < desired or any(map(is_ready, stranded)):
+            reasons = [f"{pod.metadata.name} is on the lost node {pod.spec.nodeName}" for pod in stranded]
+            reasons += [f"{pod.metadata.name}: {unready_reason(pod)}" for pod in others if not is_ready(pod)]
+            found[application.key] = "; ".join([f"{ready} of {desired} pods are ready", *reasons[:3]])
+    return found
+
+
+async def _wait_for_applications(
+    client: Client, namespace: str, silent_nodes: Collection[str], seconds: float
+) -> None:
+    """Waits until workloads are rolled out, Jobs are complete, and Services have endpoints.
+
+    Raises: ClusterError.
+    """
+    deadline = time.monotonic() + seconds
+    while True:
+        inventory = await read_inventory(client, namespace)
+        unready = _unready_applications(inventory, silent_nodes)
+        if not unready:
+            break
+        if time.monotonic() > deadline:
+            lines = [f"not ready after {seconds:g} s:", *(f"{key}: {why}" for key, why in unready.items())]
+            raise ClusterError("\n  ".join(lines))
+        await asyncio.sleep(_POLL_SECONDS)
+    # A DaemonSet's rollout never completes while a node is lost.
+    objects: list[ApiObject] = [
+        each for each in inventory.workloads if not (silent_nodes and kind_of(each) is DAEMON_SET_KIND)
+    ]
+    # A Compose service without `restart` is a Job that keeps running.
+    jobs = (await client.list(JOB, namespace, labels=f"!{SERVICE_LABEL}")).items
+    objects += [job for job in jobs if not job.metadata.ownerReferences]
+    for application in applications_of(inventory):
+        objects += services_of(application, inventory)
+    try:
+        for obj in objects:
+            if not obj.metadata.ownerReferences:
+                remaining = max(1, round(deadline - time.monotonic()))
+                await wait_for_object(client, obj, lambda _: None, seconds=remaining)
+    except OrchestraError as error:
+        raise ClusterError(str(error)) from None

@@ -4,18 +4,21 @@ An `OnDemand` entry stays dormant until its feature is first used.
 """
 
 import asyncio
+import os
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
 from orchestra.aio.supervisor import Branch
 from orchestra.objects import volumes
+from orchestra.objects.pods.fencing import needs_long_lease
+from orchestra.objects.pods.isolation import DOCKER_SOCKET
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core
 from orchestra_agent.daemon import features, reactions
 from orchestra_agent.daemon.local_store import StoredState
 from orchestra_agent.daemon.parts import AgentParts
-from orchestra_agent.daemon.takeover import take_over_pods
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.node.data_dir import (
@@ -25,7 +28,8 @@ from orchestra_agent.node.data_dir import (
     VPN_CONFIG_FILE,
     VPN_FOLDER,
 )
-from orchestra_agent.runtime.contract import RecoveredState
+from orchestra_agent.runtime.contract import RecoveredState, RuntimeFailure
+from orchestra_agent.volumes.csi.dependencies import RECORDS_FOLDER
 
 _RESTORES_CHECK_SECONDS = 300
 
@@ -51,7 +55,7 @@ async def start_tree(
     start("docker-sockets", parts.docker_sockets)
     start("node-views", parts.node_views)
     start("pods", parts.registry)
-    await take_over_pods(parts, recovered)
+    await _take_over_pods(parts, recovered)
 
     # The remaining actors rely on knowing the pods that run.
     start("network", _network(parts))
@@ -101,7 +105,7 @@ async def start_tree(
 
 
 async def _take_over_features(parts: AgentParts, stored: StoredState) -> None:
-    """Resumes the features that have saved state. Call it after `take_over_pods`, and before the session."""
+    """Resumes the features that have saved state. Call it after `_take_over_pods`, and before the session."""
     data_dir = parts.settings.data_dir
     if (data_dir / VPN_FOLDER / VPN_CONFIG_FILE).exists():
         (await parts.vpn.get()).restore()
@@ -178,3 +182,32 @@ async def _serve_metrics(parts: AgentParts) -> None:
     from orchestra_agent.server.monitoring.prometheus import serve
 
     await serve(parts, parts.settings.metrics_listen)
+
+
+async def _take_over_pods(parts: AgentParts, recovered: RecoveredState) -> None:
+    """Restores the pods' devices and CSI volumes, and then gives each running pod a worker."""
+    await parts.devices.restore()
+    csi_records = parts.settings.data_dir / RECORDS_FOLDER
+    if csi_records.is_dir() and os.listdir(csi_records):
+        await parts.csi.get()
+    if recovered.checkpoints or recovered.sandboxes:
+        from orchestra_agent.pods.managers.recovery import recover_pods
+
+        await recover_pods(recovered, parts.context, parts.registry)
+        if recovered.running:
+            (await parts.node_views.get()).adopt(recovered)
+        for pod in filter(needs_long_lease, parts.registry.pods()):
+            if pod.metadata.uid in recovered.sandboxes:
+                (await parts.long_lease.get()).adopt(pod.metadata.uid)
+        for pod in parts.registry.pods():
+            if DOCKER_SOCKET in pod.metadata.annotations and pod.metadata.uid in recovered.sandboxes:
+                await _resume_docker_socket(parts, pod)
+    # Pods whose IP addresses are no longer routable fail, so that controllers replace them.
+    await parts.updates.follow_pod_network()
+
+
+async def _resume_docker_socket(parts: AgentParts, pod: core.Pod) -> None:
+    try:
+        await parts.context.open_docker_socket(pod)
+    except (RuntimeFailure, OSError) as error:
+        parts.context.record(pod, "Warning", "FailedMount", f"Docker's socket is not served: {error}")

@@ -11,15 +11,14 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final, cast
 
-from orchestra.aio.long_work import compute_in_thread_if
+from orchestra.aio.long_work import compute_in_thread, compute_in_thread_if
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
 from orchestra.api.grpc import wire
 from orchestra.api.grpc.representation import ObjectRepresentation
-from orchestra.api.grpc.request_info import representation_for
-from orchestra.api.grpc.served_kinds import served_kinds
+from orchestra.api.grpc.request_info import find_custom_version, no_such_resource, representation_for
 from orchestra.api.requests.objects import (
     WATCHES_MAX,
     Watches,
@@ -34,13 +33,20 @@ from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
 from orchestra.apiserver import ObjectBatch, ObjectStore
 from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.apiserver.verbs.patching import parse_patch
+from orchestra.base import large_json
 from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
+from orchestra.objects.codec.json_schema import schema_to_json
 from orchestra.objects.envelopes import envelope
-from orchestra.objects.kinds import POD, ApiObject, Kind, wrap
+from orchestra.objects.kinds import POD, ApiObject, Kind, kind_named, wrap
+from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta, policy
+
+if TYPE_CHECKING:
+    from orchestra.objects.custom import CustomVersion
 
 # The size limit of a list page for Orchestra's own client. It is large because a user's script might ignore
 # the continue token. Other clients get PAGE_BYTES_MAX, which fits gRPC's default limit for a response.
@@ -357,3 +363,71 @@ def _delete_options(
     if strategy_of(kind).orphans_by_default and not has_policy:
         options.propagationPolicy = "Background"
     return options
+
+
+async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsResponse:
+    """Returns all served kinds, or only one if `request.resource` has its name, such as "pods".
+
+    Raises: BadRequest, NotFound.
+    """
+    if not request.resource:
+        if request.with_schema:
+            raise BadRequest("with_schema needs the name of one kind in resource")
+        # Views are served only by the REST API.
+        resources = (each for each in kinds.resources() if not each.is_view)
+        return api.KindsResponse(
+            kinds=[
+                _served_kind_message(each)
+                for each in resources
+                if not (request.only_custom and each.stored.is_built_in)
+            ]
+        )
+    built_in = None if request.only_custom else kind_named(request.resource)
+    resource = Resource(built_in) if built_in else find_custom_version(kinds, request.resource)
+    if resource is None:
+        raise no_such_resource(request.resource)
+    served = _served_kind_message(resource)
+    if request.with_schema and not built_in:
+        version = cast("CustomVersion", resource)
+        served.schema = await compute_in_thread(partial(_schema_text, version), queue_name="schemas")
+    return api.KindsResponse(kinds=[served])
+
+
+def _schema_text(version: "CustomVersion") -> str:
+    """Returns the OpenAPI schema of a custom kind's version, as JSON."""
+    # Unlike `json.dumps`, this encoder lets other threads run while it encodes a large document.
+    to_json_text = large_json.encoder()
+    return to_json_text(schema_to_json(version.props()))
+
+
+def _served_kind_message(resource: Resource) -> api.ServedKind:
+    served = api.ServedKind(
+        api_version=resource.api_version,
+        kind=resource.kind,
+        plural=resource.plural,
+        singular=resource.singular,
+        short_names=resource.short_names,
+        categories=resource.categories,
+        namespaced=resource.namespaced,
+        resource=f"{resource.plural}.{resource.version}.{resource.group}"
+        if resource.group
+        else resource.plural,
+        # 0 for a custom kind.
+        number=resource.stored.number,
+    )
+    if not resource.stored.is_built_in:
+        # An `isinstance` check would have to import `CustomVersion`, even in a cluster without custom kinds.
+        version = cast("CustomVersion", resource)
+        if version.has_status:
+            served.subresources.append("status")
+        if version.scalable:
+            served.subresources.append("scale")
+        for each in version.spec.additionalPrinterColumns:
+            served.columns.add(
+                name=each.name,
+                type=each.type,
+                json_path=each.jsonPath,
+                priority=each.priority,
+                description=each.description,
+            )
+    return served

@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from typing import Final
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
@@ -17,19 +18,35 @@ from orchestra.cli.flags import (
     VALIDATE,
     Flag,
 )
-from orchestra.cli.resources import pruning
 from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, apply_error_lines
+from orchestra.cli.resources.arguments import parse_kind, with_custom_kinds
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.files import ComposeFileGiven, refuse_project
+from orchestra.cli.resources.finding import target_of
 from orchestra.cli.resources.manifest_errors import validate_locally
 from orchestra.cli.resources.sources import is_chart
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
+from orchestra.objects.kinds import BY_PLURAL, NAMESPACE, SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.ownership.last_applied import LAST_APPLIED
 
 _ApplyProject = Callable[[Session, ComposeFileGiven], Awaitable[int]]
 
 # The flags that have no meaning for a Helm chart, which helm applies by itself.
 _FLAGS_FOR_MANIFESTS = {"selector", "output", "prune", "server-side", "force-conflicts", "field-manager"}
+FLAGS: Final = (
+    Flag("prune", "Delete applied objects that match -l or --all and are in no manifest.", type="bool"),
+    Flag("all", "With --prune: prune objects regardless of their labels.", type="bool"),
+    Flag(
+        "prune-allowlist",
+        "With --prune: prune only these kinds, such as core/v1/ConfigMap or example.com/v1/Widget.",
+        type="list",
+    ),
+)
+# The kinds that kubectl prunes without --prune-allowlist.
+_DEFAULT_RESOURCES: Final = (
+    "configmaps endpoints persistentvolumeclaims pods replicationcontrollers secrets services jobs cronjobs "
+    "ingresses daemonsets deployments replicasets statefulsets namespaces persistentvolumes"
+)
 
 
 async def _apply(apply_project: _ApplyProject, session: Session) -> int:
@@ -67,7 +84,7 @@ async def _apply(apply_project: _ApplyProject, session: Session) -> int:
 async def _apply_manifests(session: Session) -> int:
     changes = ChangePrinter(session)
     applier = await Applier.read(session)
-    pruned_kinds = await pruning.kinds_to_prune(session)
+    pruned_kinds = await _kinds_to_prune(session)
     loaded = applier.loaded
     objects = applier.objects
     if not loaded.objects and not loaded.problems:
@@ -79,7 +96,7 @@ async def _apply_manifests(session: Session) -> int:
     if pruned_kinds and error_lines:
         session.warn("Nothing is pruned, because not all objects were applied.")
     elif pruned_kinds:
-        await pruning.prune(session, changes, pruned_kinds, kept=loaded.objects)
+        await prune(session, changes, pruned_kinds, kept=loaded.objects)
     changes.finish()
     if session.options.wait and not (error_lines or changes.is_client_dry_run or changes.is_server_dry_run):
         await _wait_until_ready(session, objects)
@@ -157,7 +174,7 @@ def command(apply_project: _ApplyProject = refuse_project) -> Command:
                 default=True,
             ),
             VALIDATE,
-            *pruning.FLAGS,
+            *FLAGS,
         ),
         """
         # A file, a folder, or standard input
@@ -179,3 +196,64 @@ def command(apply_project: _ApplyProject = refuse_project) -> Command:
         partial(_apply, apply_project),
         takes_files=True,
     )
+
+
+async def _kinds_to_prune(session: Session) -> list[Kind]:
+    """Checks the flags. Returns the kinds to prune, none without --prune. Raises: UsageError, ApiError.
+
+    As in kubectl, an applied object is recognized by its last-applied-configuration annotation.
+    """
+    options = session.options
+    if options.all and options.selector:
+        raise UsageError("cannot set --all and --selector at the same time")
+    if not options.prune:
+        return []
+    if not (options.all or options.selector):
+        raise UsageError("--prune needs a selector: -l LABEL=VALUE, or --all for everything that was applied")
+    if options.server_side:
+        raise UsageError("--prune finds objects by the annotation that only a client-side apply writes")
+    kinds = []
+    for word in options.prune_allowlist:
+        if word.count("/") != 2:
+            raise UsageError(
+                f'invalid --prune-allowlist "{word}": write GROUP/VERSION/KIND, as core/v1/Secret'
+            )
+        group, version, name = word.split("/")
+        kind_name = name if group in ("", "core") else f"{name}.{version}.{group}"
+        kinds.append(await with_custom_kinds(session, partial(parse_kind, kind_name)))
+    default_kinds = [BY_PLURAL[plural] for plural in _DEFAULT_RESOURCES.split()]
+    # With -n, cluster-scoped kinds are left alone. kubectl 1.34 still prunes them, but calls that deprecated.
+    has_namespace_flag = session.settings.is_namespace_explicit
+    return kinds or [kind for kind in default_kinds if kind.namespaced or not has_namespace_flag]
+
+
+async def prune(
+    session: Session, changes: ChangePrinter, kinds: Sequence[Kind], kept: Sequence[ApiObject]
+) -> None:
+    """Deletes the previously applied objects of these kinds, except `kept`, the objects just applied.
+
+    Namespaced kinds are searched only in the namespaces that contain an object of `kept`.
+    """
+    kept_identities = {_identity(obj) for obj in kept}
+    namespaces = sorted({obj.metadata.namespace for obj in kept if kind_of(obj).namespaced})
+    # Keep these namespaces too: deleting one would delete the objects that were just applied.
+    kept_identities |= {(NAMESPACE.resource, "", name) for name in namespaces}
+    for kind in kinds:
+        for namespace in namespaces if kind.namespaced else ("",):
+            for obj in (await session.client.list(kind, namespace, labels=session.options.selector)).items:
+                if LAST_APPLIED not in obj.metadata.annotations or _identity(obj) in kept_identities:
+                    continue
+                try:
+                    if not changes.is_client_dry_run:
+                        await session.client.delete(
+                            *target_of(obj), uid=obj.metadata.uid, dry_run=changes.is_server_dry_run
+                        )
+                except NotFound:
+                    continue
+                changes.report(obj, "pruned")
+
+
+def _identity(obj: ApiObject) -> tuple[str, str, str]:
+    """Returns the resource, namespace and name, which identify an object in any API version."""
+    kind = kind_of(obj)
+    return kind.resource, obj.metadata.namespace if kind.namespaced else "", obj.metadata.name

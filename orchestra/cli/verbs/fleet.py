@@ -5,14 +5,26 @@ user's computer under that context's name. Later subcommands use the hosts of th
 one that `--context` names.
 """
 
+import asyncio
+import os
+import shlex
+import stat
 from collections.abc import Sequence
+from contextlib import closing
 from functools import partial
 
+from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.system.portability import is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
-from orchestra.cli.verbs import fleet_commands, fleet_run
+from orchestra.cli.pods.terminal import read_input, stdin_descriptor
+from orchestra.cli.session import Session
+from orchestra.cli.verbs import fleet_commands
 from orchestra.cli.verbs.fleet_commands import OpenBackup
+from orchestra.cli.verbs.fleet_setup import connect_to_fleet, load_existing_fleet
 from orchestra.hosts.fleet.features import FleetFeatures
+from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.ssh.shared_input import SharedInput
 
 _COMMON_FLAGS = (
     Flag(
@@ -45,6 +57,9 @@ _LAUNCH_FLAGS = (
     Flag("mirrored", "Check the hosts for what mirrored volumes need. With --fix, install it.", type="bool"),
     Flag("release", f"The release to install on new hosts: {_RELEASE_SOURCE_HELP}"),
 )
+# Output appears only at the end, so a user at a terminal would not see that a command waits for input.
+_HINT_SECONDS = 10.0
+_HINT = "Still running. What you type goes to every host, and Ctrl-D ends the input."
 
 
 def command(
@@ -171,9 +186,44 @@ def command(
                 "[HOST...] [options] -- COMMAND",
                 (*_COMMON_FLAGS, Flag("sudo", "Run the command as root.", type="bool")),
                 "orchestra fleet run --sudo -- apt-get update",
-                fleet_run.run,
+                run,
                 takes_command=True,
                 names_fleet=True,
             ),
         ),
     )
+
+
+def _standard_input(fd: int) -> SharedInput:
+    if stat.S_ISREG(os.fstat(fd).st_mode):
+        return SharedInput(os.fdopen(fd, "rb", closefd=False))
+    return SharedInput(read_input(fd))
+
+
+async def run(session: Session) -> int:
+    """Runs a command on hosts, and prints each host's output as one block."""
+    words = session.trailing_arguments
+    if not words:
+        raise UsageError("name the command after --, as in: orchestra fleet run -- uptime")
+    script = words[0] if len(words) == 1 else shlex.join(words)
+    as_root = session.options.sudo
+    fd = stdin_descriptor()
+
+    async def work(remote: RemoteHost) -> None:
+        result = await remote.shell.run(
+            script, stdin=source, root=as_root, seconds=remote.timeout_seconds, check=False
+        )
+        remote.show_note(result.out)
+        remote.show_note(result.err)
+        if result.code:
+            raise OrchestraError(f"exit code {result.code}")
+
+    async with connect_to_fleet(session, load_existing_fleet(session), changes=False) as fleet:
+        remotes = fleet.select_hosts(session.arguments)
+        if is_terminal(fd):
+            # A password that is typed for one host must not become the input of another.
+            await fleet.run_on_each(remotes, lambda each: each.shell.run("true", root=as_root))
+            asyncio.get_running_loop().call_later(_HINT_SECONDS, session.warn, _HINT)
+        with closing(_standard_input(fd)) as source:
+            await fleet.run_on_each(remotes, work)
+    return 1 if any(each.failure for each in remotes) else 0

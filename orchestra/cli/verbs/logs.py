@@ -4,27 +4,34 @@ For an Ingress or a Gateway route it prints the access log instead.
 """
 
 import asyncio
+import shlex
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
-from orchestra.base.errors import ApiError, NotFound, OrchestraError, UsageError
+from orchestra.base.errors import ApiError, Forbidden, NotFound, OrchestraError, UsageError
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import SELECTOR, Flag
-from orchestra.cli.pods import deleted_pods
 from orchestra.cli.pods.pod_arguments import (
     DEFAULT_CONTAINER_ANNOTATION,
     no_pods_error,
     object_named,
     selected_pods,
 )
+from orchestra.cli.printing.tabs import align, printable
+from orchestra.cli.resources.arguments import select_built_in
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
+from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.times import parse_time
+from orchestra.objects.workloads.deleted_pods import find_run, is_failure, main_run, outcome_of
+from orchestra.objects.workloads.pod_owners import WORKLOADS
+from orchestra.pb import api_v1_logs_pb2 as logs
 from orchestra.pb import core, meta
 from orchestra.pb.api_v1_logs_pb2 import DeletedPod
 
@@ -91,11 +98,11 @@ async def _find_pods(session: Session) -> Sequence[core.Pod | DeletedPod]:
     """Returns the pods that the arguments or --selector name, the preferred one first."""
     options = session.options
     if options.deleted:
-        if deleted := await deleted_pods.find_deleted(session):
+        if deleted := await _find_deleted(session):
             return deleted
         subject = options.selector or session.arguments[0]
         raise OrchestraError(
-            f"no logs of deleted pods are kept for {subject}: see `{deleted_pods.list_command(session)}`"
+            f"no logs of deleted pods are kept for {subject}: see `{_list_command(session)}`"
         )
     if options.selector:
         answer = await session.client.list(POD, session.namespace, labels=options.selector)
@@ -106,7 +113,7 @@ async def _find_pods(session: Session) -> Sequence[core.Pod | DeletedPod]:
     try:
         kind, obj = await object_named(session, argument)
     except NotFound:
-        if deleted := await deleted_pods.find_deleted(session):
+        if deleted := await _find_deleted(session):
             return deleted
         raise
     if kind is POD:
@@ -127,12 +134,12 @@ async def _pods_of_job(session: Session, obj: "batch.Job | batch.CronJob") -> Se
     try:
         job = obj if isinstance(obj, JOB.message) else await newest_job(session.client, obj)
     except NoJob:
-        if deleted := await deleted_pods.find_deleted(session):
+        if deleted := await _find_deleted(session):
             return deleted
         raise
     pods = await pods_with_logs(session.client, job)
     if not pods:
-        return await deleted_pods.find_deleted(session, job.metadata.uid)
+        return await _find_deleted(session, job.metadata.uid)
     # A container that could not start has an empty log, which would not show the reason.
     for status in pods[0].status.containerStatuses:
         terminated = status.state.terminated
@@ -156,7 +163,7 @@ async def _find_sources(session: Session) -> list[_LogSource]:
     pods = await _find_pods(session)
     if len(pods) > 1 and not options.all_pods and not options.selector:
         if isinstance(pods[0], DeletedPod):
-            listing = deleted_pods.list_command(session)
+            listing = _list_command(session)
             session.warn(f"Found {len(pods)} deleted pods, using the newest. `{listing}` lists them.")
         else:
             session.warn(f"Found {len(pods)} pods, using pod/{pods[0].metadata.name}")
@@ -164,9 +171,7 @@ async def _find_sources(session: Session) -> list[_LogSource]:
     sources: list[_LogSource] = []
     for pod in pods:
         if isinstance(pod, DeletedPod):
-            sources += (
-                _LogSource(pod.name, name, pod) for name in deleted_pods.introduce(session, pod, container)
-            )
+            sources += (_LogSource(pod.name, name, pod) for name in introduce(session, pod, container))
         else:
             sources += (
                 _LogSource(pod.metadata.name, name) for name in _choose_containers(session, pod, container)
@@ -233,7 +238,7 @@ async def _logs(route_log: _RouteLog, session: Session) -> int:
     if print_route_log:
         return await print_route_log(session, name, line_range.tail, line_range.start())
     if options.deleted and not session.arguments and not options.selector:
-        await deleted_pods.print_deleted(session)
+        await _print_deleted(session)
         return 0
     sources = await _find_sources(session)
     if options.follow and len(sources) > options.max_log_requests:
@@ -334,3 +339,87 @@ def command(route_log: _RouteLog = lambda _: None) -> Command:
         """,
         partial(_logs, route_log),
     )
+
+
+async def _find_deleted(session: Session, controller_uid: str = "") -> list[logs.DeletedPod]:
+    """Returns the deleted pods of a controller, or else those that the command line names, the newest first.
+
+    Without --deleted this is only a fallback, which finds nothing where it would fail.
+    """
+    is_requested = session.options.deleted
+    name = workload = ""
+    if session.arguments and not controller_uid:
+        argument = session.arguments[0]
+        selection = await select_built_in(session, [argument if "/" in argument else f"pod/{argument}"])
+        kind, target = selection.targets[0]
+        if is_requested and kind not in (POD, *WORKLOADS):
+            raise UsageError("--deleted takes a pod, a workload such as deploy/web, or a selector (-l)")
+        name, workload = (target, "") if kind is POD else ("", f"{kind.kind}/{target}")
+    try:
+        found = await session.client.deleted_pods(
+            session.namespace,
+            name=name,
+            workload=workload,
+            controller_uid=controller_uid,
+            labels=session.options.selector or "",
+        )
+    except ApiError as error:
+        if is_requested:
+            raise
+        if not isinstance(error, Forbidden):
+            session.warn(f"Warning: deleted pods were not searched: {error.message}")
+        return []
+    if found.missing_nodes:
+        nodes = "1 node" if found.missing_nodes == 1 else f"{found.missing_nodes} nodes"
+        session.warn(f"Warning: {nodes} could not be asked for the logs of deleted pods.")
+    if found.has_more:
+        session.warn(f"Warning: only the newest {len(found.pods)} deleted pods are included.")
+    return list(found.pods)
+
+
+def _list_command(session: Session) -> str:
+    """Returns the command that lists the namespace's deleted pods."""
+    return shlex.join(["orchestra", "logs", "--deleted", "-n", session.namespace, *session.cluster_flags])
+
+
+def _age(session: Session, pod: logs.DeletedPod) -> str:
+    return human_duration(max(0, int(session.now_ns() / NS_PER_SECOND - pod.deleted)))
+
+
+async def _print_deleted(session: Session) -> None:
+    """Prints a table of the namespace's deleted pods."""
+    rows = []
+    for pod in await _find_deleted(session):
+        workload = pod.workloads[-1].lower() if pod.workloads else "<none>"
+        rows.append(f"{pod.name}\t{workload}\t{outcome_of(pod)}\t{_age(session, pod)} ago\t{pod.node}\n")
+    if rows:
+        session.write(
+            printable(align("".join(["NAME\tWORKLOAD\tSTATUS\tDELETED\tNODE\n", *rows]), padding=3))
+        )
+    else:
+        session.warn(f"No logs of deleted pods are kept in the namespace {session.namespace}.")
+
+
+def introduce(session: Session, pod: logs.DeletedPod, container: str) -> list[str]:
+    """Says on standard error what is left of a pod, and returns the containers whose logs to print."""
+    ending = f"{outcome_of(pod)}: {pod.message}" if pod.message else outcome_of(pod)
+    session.warn(printable(f"pod/{pod.name} was deleted {_age(session, pod)} ago ({ending})."))
+    main = main_run(pod)
+    if main is None:
+        session.warn("It has printed nothing.")
+        return []
+    names = list(dict.fromkeys(run.container for run in pod.runs))
+    chosen = names if session.options.all_containers else [container or main.container]
+    if not container and chosen != names:
+        session.warn(f'Defaulted container "{main.container}" out of: {", ".join(names)}')
+    for name in chosen:
+        run = find_run(pod, name, is_previous=session.options.previous)
+        if run is None:
+            continue
+        if run.is_truncated:
+            session.warn(f'Only the end of the log of container "{name}" was kept.')
+        if run.reason == "StartError":
+            session.warn(printable(f'container "{name}" did not start: {run.message}'))
+        if name == main.container and is_failure(main) and main.is_previous and not run.is_previous:
+            session.warn("This is its last run. Add --previous for the run that failed.")
+    return chosen

@@ -9,7 +9,6 @@ from typing import Final
 
 from orchestra.hosts.doctor.clocks import own_clock_findings
 from orchestra.hosts.doctor.facts import DiskFacts, MachineFacts
-from orchestra.hosts.doctor.file_systems import file_system_findings
 from orchestra.hosts.doctor.firewalls import accept_pods_commands
 from orchestra.hosts.doctor.kernel_modules import extra_modules_finding, next_kernel_findings
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
@@ -43,6 +42,11 @@ _INSTALL_NFT: Final = {
 }
 # For each value of an SELinux boolean that forbids it, the one that allows it: in Debian, and in Fedora.
 _ALLOW_EXECUTABLE_MEMORY: Final = {"allow_execmem=0": "allow_execmem=1", "deny_execmem=1": "deny_execmem=0"}
+_WITHOUT_UNIX_FILES: Final = frozenset(("vfat", "msdos", "exfat"))
+# overlayfs refuses a writable layer on these.
+_WITHOUT_WRITABLE_LAYERS: Final = frozenset(("overlay", "nfs", "nfs4", "cifs", "ecryptfs"))
+_ZFS_WITH_WRITABLE_LAYERS: Final = (2, 2)
+_MOVE: Final = "put the agent's --data-dir on ext4, XFS or Btrfs"
 
 
 def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]:
@@ -65,7 +69,7 @@ def host_checks(facts: MachineFacts, purpose: MachinePurpose) -> dict[str, Calla
     }
     if AGENT in purpose.roles:
         checks["the architecture"] = lambda: _architecture_findings(facts)
-        checks["the file system"] = lambda: file_system_findings(facts, purpose.data_dir(AGENT))
+        checks["the file system"] = lambda: _file_system_findings(facts, purpose.data_dir(AGENT))
         checks["the control groups"] = lambda: _cgroup_findings(facts)
         if facts.selinux_booleans:
             checks["SELinux"] = lambda: _selinux_findings(facts)
@@ -251,3 +255,27 @@ def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
             f"run `{commands}` now and at each boot",
             is_fatal=False,
         )
+
+
+def _file_system_findings(facts: MachineFacts, data_dir: str) -> Iterator[Finding]:
+    """Yields what the agent cannot do on the file system that holds `data_dir`."""
+    disk = facts.disks.get(data_dir)
+    if disk is None:
+        return
+    for name in disk.options & _WITHOUT_UNIX_FILES:
+        problem = (
+            f"{data_dir} is on {name}, which cannot hold the links, owners and sockets that an agent needs"
+        )
+        yield Finding(problem, _MOVE, is_fatal=True)
+    remedies = dict.fromkeys(disk.options & _WITHOUT_WRITABLE_LAYERS, _MOVE)
+    if "overlay" in remedies:
+        remedies["overlay"] += ", or in a container on a volume"
+    if "zfs" in disk.options and () < facts.zfs_version < _ZFS_WITH_WRITABLE_LAYERS:
+        remedies["zfs"] = f"upgrade to OpenZFS 2.2, or {_MOVE}"
+    for name, remedy in remedies.items():
+        problem = f"{data_dir} is on {name}, so what containers write outside of volumes is kept in memory"
+        yield Finding(problem, remedy, is_fatal=False)
+    if "noexec" in disk.options:
+        problem = f"{data_dir} is on a disk that is mounted with noexec, so programs in volumes may not run"
+        remedy = f"run `mount -o remount,exec {shlex.quote(disk.mount)}`, and remove noexec from /etc/fstab"
+        yield Finding(problem, remedy, is_fatal=False)

@@ -6,16 +6,19 @@ unchanged are dropped ("ratcheting").
 The constants in the arguments of `_spend` are rough estimates of each operation's time, in steps.
 """
 
+from collections.abc import Iterator
 from typing import Any, Final
 
 from orchestra.base.errors import Violation
-from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, MapKey
+from orchestra.objects.cel import patterns
+from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, TYPE_INVALID, MapKey
 from orchestra.objects.schemas.correlation import ABSENT, ChangeDetector, list_map_key, old_field, old_items
 from orchestra.objects.schemas.embedded import embedded_violations
 from orchestra.objects.schemas.faults import (
     DUPLICATE,
     FAULTS_MAX,
     PATH,
+    TOO_LONG,
     TOO_MANY,
     CombinatorFault,
     SchemaFault,
@@ -23,13 +26,6 @@ from orchestra.objects.schemas.faults import (
 from orchestra.objects.schemas.formats import format_check
 from orchestra.objects.schemas.nodes import NO_CONSTRAINTS, Constraints, SchemaNode
 from orchestra.objects.schemas.paths import PathLink, format_path
-from orchestra.objects.schemas.scalars import (
-    PatternMatcher,
-    number_faults,
-    should_fault,
-    string_faults,
-    wrong_type_fault,
-)
 from orchestra.objects.schemas.values import (
     EXACT_FLOAT_MAX,
     INTEGER_MAX,
@@ -40,6 +36,7 @@ from orchestra.objects.schemas.values import (
 )
 from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.causes import with_path_prefix
+from orchestra.objects.validation.violations import format_value
 
 _CHARACTERS_PER_STEP: Final = 32
 
@@ -52,6 +49,12 @@ _TYPE_NAMES: Final[dict[type, str]] = {
     str: "string",
     type(None): "null",
 }
+_PATTERNS_KEPT_MAX: Final = 32
+# RE2 compiles a pattern to a program. A search is charged for its worst case, in which every instruction of
+# that program runs for every character. Running this many instructions counts as one step.
+_INSTRUCTIONS_PER_STEP: Final = 500
+# The fixed cost of a search.
+_STEPS_PER_SEARCH: Final = 3
 
 
 class Validator:
@@ -78,7 +81,7 @@ class Validator:
         # The number of faults, including those beyond FAULTS_MAX that `faults` does not hold.
         self._fault_count = 0
         self._spend = budget.spend
-        self._matcher = PatternMatcher(budget)
+        self._matcher = _PatternMatcher(budget)
 
     def check(self, node: SchemaNode, value: Any, link: PathLink, old: Any = ABSENT) -> None:
         """Checks a value and its descendants. Except at the root, an unchanged value's faults are dropped."""
@@ -124,13 +127,13 @@ class Validator:
         if value is not None and kind not in (str, list) and _is_known_format(node.constraints.format):
             # Here Kubernetes' message names the format as the expected type, and the Go type of the value.
             self._add(
-                wrong_type_fault(
+                _wrong_type_fault(
                     link, node.constraints.format, {int: "int64", float: "float64"}.get(kind, "")
                 )
             )
         else:
             wanted = "integer,string" if node.int_or_string else node.type
-            self._add(wrong_type_fault(link, wanted, _TYPE_NAMES.get(kind, kind.__name__)))
+            self._add(_wrong_type_fault(link, wanted, _TYPE_NAMES.get(kind, kind.__name__)))
 
     def _check_object(self, node: SchemaNode, value: dict[str, Any], link: PathLink, old: Any) -> None:
         properties = node.properties
@@ -218,10 +221,10 @@ class Validator:
         if kind is str:
             if constraints.format:
                 self._spend(5 + len(value) // _CHARACTERS_PER_STEP)
-            for fault in string_faults(constraints, value, link, self._matcher):
+            for fault in _string_faults(constraints, value, link, self._matcher):
                 self._add(fault)
         elif kind is int or kind is float:
-            for fault in number_faults(constraints, value, link):
+            for fault in _number_faults(constraints, value, link):
                 self._add(fault)
         elif kind is list:
             self._check_size(len(value), constraints.minItems, constraints.maxItems, link, "items")
@@ -242,7 +245,7 @@ class Validator:
     ) -> None:
         if minimum is not None and size < minimum:
             # The message reads "<path> in body should have at least ...".
-            self._add(should_fault(link, size, f"have at least {minimum} {noun}"))
+            self._add(_should_fault(link, size, f"have at least {minimum} {noun}"))
         if maximum is not None and size > maximum:
             self._add(
                 SchemaFault(
@@ -343,3 +346,103 @@ def _with_bracketed_keys(link: PathLink) -> PathLink:
         return None
     parent, step = link
     return _with_bracketed_keys(parent), MapKey(step) if isinstance(step, _DottedMapKey) else step
+
+
+class _PatternMatcher:
+    """Matches the regular expressions of one validation, and charges their worst-case time."""
+
+    __slots__ = ("_budget", "_compiled")
+
+    def __init__(self, budget: ValidationBudget) -> None:
+        self._budget = budget
+        self._compiled: dict[str, patterns.Pattern] = {}
+
+    def matches(self, source: str, text: str) -> bool:
+        """Whether a pattern matches anywhere in a text. Raises: PatternError."""
+        pattern = self._compiled.get(source)
+        if pattern is None:
+            if len(self._compiled) >= _PATTERNS_KEPT_MAX:
+                self._compiled.clear()
+            pattern = self._compiled[source] = patterns.compile_pattern(source, self._budget.spend_on_pattern)
+        self._budget.spend(_STEPS_PER_SEARCH)
+        return pattern.search(
+            text, lambda instructions: self._budget.spend(instructions // _INSTRUCTIONS_PER_STEP)
+        )
+
+
+def _should_fault(link: PathLink, value: Any, *requirement: Any) -> SchemaFault:
+    """Returns the fault `<path> in body should <requirement>`."""
+    return SchemaFault(link, INVALID, value, (PATH, " in body should ", *requirement))
+
+
+def _wrong_type_fault(link: PathLink, expected: str, actual: str) -> SchemaFault:
+    """Returns the fault for a wrong type or format. `actual` is the type's name, or the malformed string."""
+    return SchemaFault(
+        link, TYPE_INVALID, actual, (PATH, " in body must be of type ", expected, ": ", format_value(actual))
+    )
+
+
+def _string_faults(
+    constraints: Constraints, text: str, link: PathLink, matcher: _PatternMatcher
+) -> Iterator[SchemaFault]:
+    """Yields at most one fault for the length or the pattern, and one for the format."""
+    if constraints.maxLength is not None and len(text) > constraints.maxLength:
+        # The limit counts characters. The message says "bytes" because Kubernetes' message does.
+        unit = "byte" if constraints.maxLength == 1 else "bytes"
+        yield SchemaFault(link, TOO_LONG, text, f"may not be more than {constraints.maxLength} {unit}")
+    elif constraints.minLength is not None and len(text) < constraints.minLength:
+        yield _should_fault(link, text, f"be at least {constraints.minLength} chars long")
+    elif constraints.pattern:
+        try:
+            if not matcher.matches(constraints.pattern, text):
+                yield _should_fault(link, text, "match '", constraints.pattern, "'")
+        except patterns.PatternError as problem:
+            yield _should_fault(
+                link, text, "match '", constraints.pattern, f", but pattern is invalid: {problem}'"
+            )
+    check = format_check(constraints.format) if constraints.format else None
+    if check is not None and not check(text):
+        yield _wrong_type_fault(link, constraints.format, text)
+
+
+def _number_faults(constraints: Constraints, value: float, link: PathLink) -> Iterator[SchemaFault]:
+    """Yields the faults of a number."""
+    # As in Kubernetes, the bounds are truncated if the value is an integer: 1 satisfies `minimum: 1.5`.
+    convert = int if type(value) is int else float
+    if (factor := constraints.multipleOf) is not None:
+        factor = convert(factor) if factor >= 1 else factor
+        if factor <= 0:
+            detail = ("factor MultipleOf declared for ", PATH, f" must be positive: {_format_bound(factor)}")
+            yield SchemaFault(link, INVALID, int(factor) if factor == int(factor) else factor, detail)
+        elif not _is_multiple(value, factor):
+            yield _should_fault(link, value, f"be a multiple of {_format_bound(factor)}")
+    if constraints.minimum is not None:
+        minimum = convert(constraints.minimum)
+        is_exclusive = constraints.exclusiveMinimum
+        if value < minimum or (is_exclusive and value == minimum):
+            yield _should_fault(
+                link,
+                value,
+                f"be greater than {'' if is_exclusive else 'or equal to '}{_format_bound(minimum)}",
+            )
+    if constraints.maximum is not None:
+        maximum = convert(constraints.maximum)
+        is_exclusive = constraints.exclusiveMaximum
+        if value > maximum or (is_exclusive and value == maximum):
+            yield _should_fault(
+                link, value, f"be less than {'' if is_exclusive else 'or equal to '}{_format_bound(maximum)}"
+            )
+
+
+def _is_multiple(value: float, factor: float) -> bool:
+    if type(factor) is int:
+        return value % factor == 0
+    # An integer beyond the range of a float cannot be divided. It then counts as no multiple.
+    times = value / factor if abs(value) < 1e308 else 1e308
+    # The tolerance is Kubernetes': 0.3 is a multiple of 0.1. Above EXACT_FLOAT_MAX, a float is too imprecise
+    # to tell whether the quotient is an integer.
+    return abs(times) <= EXACT_FLOAT_MAX and abs(times - round(times)) <= 2e-9 * abs(times)
+
+
+def _format_bound(bound: float) -> str:
+    return repr(bound).removesuffix(".0")

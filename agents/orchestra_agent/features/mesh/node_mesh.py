@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import math
 import random
+import socket
 import time
 from collections.abc import Awaitable, Callable
 from ipaddress import IPv4Address, IPv4Network, ip_interface
@@ -20,15 +21,16 @@ from orchestra.linux.ip import Ip
 from orchestra.linux.routing_rules import RULE_CHANGES
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.network.sites import MESH_PORT
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.features.mesh import guard, keys, other_vpns, routes
 from orchestra_agent.features.mesh.context import MeshContext
 from orchestra_agent.features.mesh.device import WireGuardDevice
 from orchestra_agent.features.mesh.endpoint_names import EndpointNames
+from orchestra_agent.features.mesh.guard import PROBE_PORT
 from orchestra_agent.features.mesh.members import MeshPlan, nodes_on_mesh_address, plan_mesh
 from orchestra_agent.features.mesh.paths import PathFinder
-from orchestra_agent.features.mesh.probe_socket import ProbeSocket
 from orchestra_agent.features.mesh.wireguard.config import OVERHEAD_BYTES, peer_changes
 from orchestra_agent.network import devices
 from orchestra_agent.network.netfilter import nftables
@@ -51,10 +53,60 @@ _ANNOUNCEMENT_PAUSE_SECONDS: Final = 0.02
 _ETHERNET_MTU: Final = 1500
 # The kernel turns IPv6 off on a device whose MTU is smaller than this.
 _IPV6_MTU_MIN: Final = 1280
+# Enough for a reply that lists all members.
+_DATAGRAM_BYTES_MAX: Final = 48 << 10
+# One event loop iteration reads at most this many datagrams, so that a flood cannot stall the agent.
+_READS_MAX: Final = 64
 
 
 class _RangeInUse(OSError):
     """Another device of the machine has an address in the mesh's range."""
+
+
+class _ProbeSocket:
+    """An open socket, which calls `on_probe` with each sender and message. Creating it can raise OSError.
+
+    It is bound to the WireGuard device and to the node's probe address. WireGuard accepts a probe address as
+    a source only from its owner, so the sender of each datagram is authentic.
+    """
+
+    def __init__(
+        self, device: str, address: IPv4Address, on_probe: Callable[[IPv4Address, pb.Probe], None]
+    ) -> None:
+        self._on_probe = on_probe
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device.encode())
+            sock.bind((str(address), PROBE_PORT))
+            # The `with` closes the socket if binding fails, so a duplicate is kept.
+            self._socket = sock.dup()
+        self._socket.setblocking(False)
+        asyncio.get_running_loop().add_reader(self._socket.fileno(), self._read)
+
+    def send(self, receiver: IPv4Address, probe: pb.Probe) -> None:
+        """Sends a probe. One that cannot be sent, as to a peer without an endpoint, counts as lost."""
+        with contextlib.suppress(OSError):
+            self._socket.sendto(probe.SerializeToString(), (str(receiver), PROBE_PORT))
+
+    def close(self) -> None:
+        asyncio.get_running_loop().remove_reader(self._socket.fileno())
+        self._socket.close()
+
+    def _read(self) -> None:
+        for _ in range(_READS_MAX):
+            try:
+                data, (host, port) = self._socket.recvfrom(_DATAGRAM_BYTES_MAX)
+            except OSError:
+                # The queue is empty, or the kernel reports an error about an earlier datagram.
+                return
+            # The sending agent holds this port, so other programs on its machine cannot use it.
+            if port != PROBE_PORT:
+                continue
+            try:
+                probe = pb.Probe.FromString(data)
+            except PARSE_ERRORS as error:
+                log.debug("ignored a malformed probe", sender=host, why=error)
+                continue
+            self._on_probe(IPv4Address(host), probe)
 
 
 class NodeMesh(Actor):
@@ -79,7 +131,7 @@ class NodeMesh(Actor):
         # None while this node is not a member.
         self._finder: PathFinder | None = None
         # The socket, with the ifindex and the address to which it is bound. None without a working device.
-        self._socket: ProbeSocket | None = None
+        self._socket: _ProbeSocket | None = None
         self._socket_binding = (0, IPv4Address(0))
         # The commands that have created the present nftables table.
         self._guard_commands: list[str] = []
@@ -233,7 +285,7 @@ class NodeMesh(Actor):
         await in_thread(self._write_routes, plan, link)
         if self._socket is None or self._socket_binding != (link, plan.probe_address):
             self.close()
-            self._socket = ProbeSocket(self._device.name, plan.probe_address, self._on_probe)
+            self._socket = _ProbeSocket(self._device.name, plan.probe_address, self._on_probe)
             self._socket_binding = (link, plan.probe_address)
             finder.adopt(await in_thread(self._device.read))
         await self._apply_paths(finder)
@@ -362,7 +414,7 @@ class NodeMesh(Actor):
         if not has_guard:
             self._repair_needed.set()
 
-    async def _rotate_if_due(self, finder: PathFinder, probes: ProbeSocket) -> None:
+    async def _rotate_if_due(self, finder: PathFinder, probes: _ProbeSocket) -> None:
         assert self._keys is not None, "there is no socket without keys"
         now = time.monotonic()
         data_dir = self._context.settings.data_dir

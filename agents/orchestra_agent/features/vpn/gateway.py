@@ -7,8 +7,9 @@ table that another program deletes, and `route_guard.py` the clients' use of Ing
 
 import asyncio
 import contextlib
+import socket
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Network, ip_network
 from typing import Final
 
@@ -18,19 +19,23 @@ from orchestra.aio.actor import Actor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
+from orchestra.linux.ip import Ip, IpNetwork
+from orchestra.linux.netlink import NETFILTER, Netlink
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.network import vpn
 from orchestra.objects.network.sites import public_host
+from orchestra.objects.network.vpn import VPN_PORT
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra_agent.features.mesh.device import WireGuardDevice
 from orchestra_agent.features.mesh.keys import KeyPair
 from orchestra_agent.features.mesh.wireguard.config import KEY_BYTES, PeerState, WantedPeer
-from orchestra_agent.features.vpn import destinations, files, relay, routes, table
+from orchestra_agent.features.vpn import destinations, files, routes, table
 from orchestra_agent.features.vpn.route_guard import RouteGuard, RoutePolicy, forget_connections
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import DeviceRange, FamilyRanges, NetworkLayout
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.netfilter import nftables
+from orchestra_agent.network.netfilter import conntrack, nftables
+from orchestra_agent.network.netfilter.base_rules import family_keyword
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.node.address import source_address
@@ -43,6 +48,8 @@ _CHECK_SECONDS: Final = 5.0
 # After an update, the next one waits for this many times its duration, and for at most the second number.
 _PAUSE_FACTOR: Final = 2
 _PAUSE_SECONDS_MAX: Final = 2.0
+# This chain always has rules, unless another program has flushed the table.
+CHAIN: Final = "to_gateway"
 
 
 def decode_config(encoded: bytes) -> pb.GatewayConfig:
@@ -281,12 +288,12 @@ class VpnGateway(Actor):
         self._guard.set_policy(None)
 
     async def _relay(self, gateway: str, layout: NetworkLayout) -> None:
-        wanted = relay.relay_table(layout, map(ip_network, self._network.topology.node(gateway).pod_cidrs))
-        exists = await in_thread(nftables.has_rules, 0, self._names.vpn_table, relay.CHAIN)
+        wanted = relay_table(layout, map(ip_network, self._network.topology.node(gateway).pod_cidrs))
+        exists = await in_thread(nftables.has_rules, 0, self._names.vpn_table, CHAIN)
         if not exists or wanted != self._relay_table:
             await self._stop()
             await in_thread(nftables.commit, [wanted])
-            await in_thread(relay.forget_flows)
+            await in_thread(_forget_flows)
             self._relay_table = wanted
 
     async def _serve(self, config: pb.GatewayConfig, policy: RoutePolicy, layout: NetworkLayout) -> None:
@@ -361,3 +368,42 @@ class VpnGateway(Actor):
         if self._device.set_peers(wanted, state):
             state = self._device.read()
         return state.peers
+
+
+def relay_table(layout: NetworkLayout, gateway_cidrs: Iterable[IpNetwork]) -> str:
+    """Returns the nft text of the table. `gateway_cidrs` are the pod ranges of the gateway's node.
+
+    The node gets neither the gateway's key nor its clients. The packets cross the pod network, from this
+    node's address in it to that of the gateway's node. The rules take the place of a gateway's, in the same
+    table.
+    """
+    targets: dict[int, Ip] = {cidr.version: cidr[1] for cidr in gateway_cidrs}
+    arriving = []
+    leaving = []
+    for family in layout.families:
+        if target := targets.get(family.version):
+            ip = family_keyword(family.version)
+            arriving.append(f"meta nfproto ipv{family.version} dnat {ip} to {target}")
+            leaving.append(f"{ip} daddr {target} udp dport {VPN_PORT} snat {ip} to {family.gateway}")
+    return f"""table inet {layout.names.vpn_table} {{
+    # Both come before the NAT of Services (-100 and 100).
+    chain {CHAIN} {{
+        type nat hook prerouting priority -110;
+        udp dport {VPN_PORT} fib daddr type local jump redirected
+    }}
+    chain redirected {{ {"".join(f"{rule}; " for rule in arriving)} }}
+    chain from_relay {{ type nat hook postrouting priority 90; {"".join(f"{rule}; " for rule in leaving)} }}
+    }}"""
+
+
+def _forget_flows() -> None:
+    """Deletes the tracking of clients' packets, which would keep its old translation. It blocks.
+
+    Raises: OSError.
+    """
+    # The dump is still being read during the deletions, so they use a second socket.
+    with Netlink(NETFILTER) as listing, Netlink(NETFILTER) as deleting:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            for flow in map(conntrack.decode_entry, conntrack.dump_entries(listing, family)):
+                if flow.protocol == socket.IPPROTO_UDP and flow.original_destination.port == VPN_PORT:
+                    conntrack.delete(deleting, flow)

@@ -7,9 +7,10 @@ layer is kept afterwards so that this node can serve it too.
 
 import asyncio
 import errno
+import json
 import threading
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Generator, Sequence
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Sequence
 from contextlib import aclosing, closing
 from dataclasses import replace
 from pathlib import Path
@@ -24,13 +25,16 @@ from orchestra.images.distribution.client import RegistryClient, download
 from orchestra.images.distribution.endpoints import RegistryEndpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.distribution.session import RegistrySession
+from orchestra.images.oci.digests import Digester
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Descriptor
-from orchestra_agent.images.layout import ImageStoreLayout
-from orchestra_agent.images.puller.limits import LayerRejected
+from orchestra_agent.images.layout import FILES_FOLDER, METADATA_FILE, ImageStoreLayout
+from orchestra_agent.images.puller.compression import decompressed
+from orchestra_agent.images.puller.limits import LayerRejected, check_bytes, check_entries, check_length
 from orchestra_agent.images.puller.plans import ImageLayer, hex_of
 from orchestra_agent.images.puller.sources import PullSource
-from orchestra_agent.images.puller.unpacking import unpack
+from orchestra_agent.images.puller.tar import TarReader
+from orchestra_agent.images.puller.tree import LayerTree
 from orchestra_agent.node.tree_removal import remove_tree
 
 log = get_logger("agent.images")
@@ -227,3 +231,73 @@ async def _from_peer(
                 yield chunk
     finally:
         await session.close()
+
+
+class _StreamDigester:
+    """Computes the size and the digest of a stream of bytes. `digest` only selects the hash algorithm."""
+
+    def __init__(self, digest: str) -> None:
+        self.digester = Digester(digest)
+        self.byte_count = 0
+
+    def pass_through(
+        self, pieces: Iterator[bytes], check: Callable[[], None] = lambda: None
+    ) -> Iterator[bytes]:
+        """Yields the pieces unchanged, and calls `check` after counting each."""
+        for piece in pieces:
+            self.byte_count += len(piece)
+            check()
+            self.digester.update(piece)
+            yield piece
+
+
+def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds: Sequence[int] = ()) -> None:
+    """Unpacks a blob into `folder`, and verifies its digest and its diff id.
+
+    It runs in a thread while the layer is being downloaded. The result is a folder with the layer's files and
+    a JSON file of metadata.
+
+    The folder may be used only if this returns. `thresholds` is the pair (free bytes, free inodes) below
+    which the node evicts pods, or empty for the default pair.
+
+    Raises: LayerRejected, OSError.
+    """
+    blob = _StreamDigester(layer.blob.digest)
+    archive = _StreamDigester(layer.diff_id)
+    entries = 0
+    disk_bytes = 0
+    length_with_holes = 0
+    disk_budget = DiskBudget(folder, thresholds)
+
+    def count_work() -> None:
+        """Counts one unit of work toward the limit on tar entries, and checks the free disk space."""
+        nonlocal entries
+        entries += 1
+        check_entries(entries, blob.byte_count)
+        disk_budget.check()
+
+    def check_expansion() -> None:
+        """Checks the expansion so far, against decompression bombs, and the free disk space."""
+        check_bytes(unpacked=archive.byte_count, compressed=blob.byte_count)
+        disk_budget.check()
+
+    pieces = archive.pass_through(decompressed(blob.pass_through(chunks)), check_expansion)
+    reader = TarReader(pieces, count_work)
+    tree = LayerTree(folder / FILES_FOLDER, count_work)
+    for entry in reader:
+        disk_bytes += entry.disk_bytes
+        length_with_holes += entry.size
+        check_bytes(unpacked=disk_bytes, compressed=layer.blob.size)
+        # The length including the holes of sparse files is limited too: copying a file may fill its holes.
+        check_length(length_with_holes)
+        tree.add(entry, reader.contents(entry))
+    # The digests also cover what follows the last entry.
+    for _ in pieces:
+        pass
+    if blob.digester.digest() != layer.blob.digest:
+        raise LayerRejected("it does not match its digest")
+    if archive.digester.digest() != layer.diff_id:
+        raise LayerRejected("it does not match the diff id in the image's config")
+    with (folder / METADATA_FILE).open("w") as file:
+        metadata = {"size_bytes": disk_bytes, "has_stand_ins": tree.has_stand_ins}
+        json.dump({**metadata, **tree.finish()}, file)

@@ -27,10 +27,10 @@ from dns.rdtypes.ANY.TXT import TXT
 from dns.rdtypes.IN.SRV import SRV
 
 from orchestra.base.addresses import CLUSTER_TLS_NAME
+from orchestra.objects.network.dns_aliases import aliases_of
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.network.dns.aliases import AliasIndex
 from orchestra_agent.network.dns.hosts import HostIndex, pack_addresses
 from orchestra_agent.network.dns.messages import (
     SERVFAIL,
@@ -75,7 +75,7 @@ class Zone:
     def __init__(self, catalog: ServiceCatalog, network: wire.ClusterNetwork, own_address: str) -> None:
         self._catalog = catalog
         self._hosts = HostIndex(catalog)
-        self._aliases = AliasIndex(catalog)
+        self._aliases = _AliasIndex(catalog)
         self._domain = parse_name(network.domain or DEFAULT_DOMAIN)
         self._pod_ranges = [ip_network(each, strict=False) for each in network.pod_cidrs]
         self._service_ranges = [ip_network(each, strict=False) for each in network.service_cidrs]
@@ -348,3 +348,41 @@ def parse_reverse_name(name: Name) -> bytes | None:
     else:
         return None
     return next(iter(pack_addresses([text.decode()])), None)
+
+
+class _AliasIndex:
+    """Finds the Services that have an alias. The index is built when a query first needs it."""
+
+    def __init__(self, catalog: ServiceCatalog) -> None:
+        self._catalog = catalog
+        self._is_built = False
+        # The names of the Services with each (namespace, alias). No set is empty.
+        self._owners: dict[tuple[str, str], set[str]] = {}
+        # The aliases of each Service that has any.
+        self._aliases: dict[ServiceKey, list[str]] = {}
+
+    def owners(self, namespace: str, alias: str) -> list[ServiceKey]:
+        """Returns the keys of the Services that have an alias, sorted. `alias` is in lower case."""
+        if not self._is_built:
+            self._is_built = True
+            for key in self._catalog.service_keys():
+                self.service_changed(key)
+        return [(namespace, name) for name in sorted(self._owners.get((namespace, alias), ()))]
+
+    def service_changed(self, key: ServiceKey) -> list[str]:
+        """Updates the index for a changed Service. Returns the Service's current and former aliases."""
+        if not self._is_built:
+            return []
+        namespace, name = key
+        before = self._aliases.pop(key, [])
+        for alias in before:
+            self._owners[namespace, alias].remove(name)
+            if not self._owners[namespace, alias]:
+                del self._owners[namespace, alias]
+        service = self._catalog.service(key)
+        aliases = [] if service is None else aliases_of(service)
+        if aliases:
+            self._aliases[key] = aliases
+        for alias in aliases:
+            self._owners.setdefault((namespace, alias), set()).add(name)
+        return before + aliases

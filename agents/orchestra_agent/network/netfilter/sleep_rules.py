@@ -19,7 +19,7 @@ from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.netfilter.base_rules import WITH_PORTS, family_keyword
 
 HOLDING_CHAIN: Final = "asleep"
-# This chain is empty until `packet_queue.py` opens the queue and adds the rule that sends packets there.
+# This chain is empty until `packet_holder.py` opens the queue and adds the rule that sends packets there.
 QUEUE_CHAIN: Final = "to_queue"
 USED_SET: Final = "used"
 # The timeout of the elements of `used`. It serves as a stopwatch, and is so long that it should never run

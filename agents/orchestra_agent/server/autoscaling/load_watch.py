@@ -4,18 +4,18 @@ The followed pods are sampled twice a second. Nothing here does I/O.
 
 CPU usage is reported as the mean over a *window* of time. Normally the leader queries it every 15 s, and the
 window is the time since the last report. The node reports without a query when a pod is first measured, when
-it can no longer be measured, and when its load has *risen sharply*. A `SpikeDetector` finds such a rise: for
+it can no longer be measured, and when its load has *risen sharply*. A `_SpikeDetector` finds such a rise: for
 several samples in a row, the load exceeds both the last reported value and the container's recent peaks.
 """
 
 from collections import deque
 from collections.abc import Iterable, Mapping
+from itertools import accumulate
 from typing import Final, NamedTuple
 
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra_agent.server.autoscaling.spikes import RISE_SPANS, SpikeDetector
 
 SAMPLE_NS: Final = NS_PER_SECOND // 2
 # The shortest window of a report that the leader gets by its regular query.
@@ -28,6 +28,16 @@ LINGER_NS: Final = 30 * NS_PER_SECOND
 # Smaller increases than these never count as a sharp rise.
 _CPU_MARGIN_MILLIS: Final = 10
 _MEMORY_MARGIN_KIB: Final = 4096
+# A span is a number of consecutive samples, which are half a second apart. There is a rise if the newest 4
+# samples, or the newest 12, all exceed the highest earlier mean of equally many samples by _RISE_FACTOR.
+# The span of 4 reacts quickly, yet ignores a one-second burst, which affects at most 3 samples. The span of
+# 12 is for a container that had short bursts earlier: they raise a mean of 12 samples less than one of 4.
+_RISE_SPANS: Final = (4, 12)
+# The number of samples to keep. They cover 75 seconds, so that work that recurs every minute is among them.
+_HISTORY_SAMPLES: Final = 150
+# The factor by which a rise must exceed the earlier level. It is well above a HorizontalPodAutoscaler's
+# default tolerance of 10%. Smaller rises can wait for the next regular report.
+_RISE_FACTOR: Final = 1.25
 
 
 class ContainerSample(NamedTuple):
@@ -73,9 +83,9 @@ class _ContainerHistory:
         self.last = sample
         # Samples before this time count toward no report.
         self.warm_up_ends_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
-        self.cpu = SpikeDetector(_CPU_MARGIN_MILLIS)
-        self.memory = SpikeDetector(_MEMORY_MARGIN_KIB)
-        longest_rise = RISE_SPANS[-1]
+        self.cpu = _SpikeDetector(_CPU_MARGIN_MILLIS)
+        self.memory = _SpikeDetector(_MEMORY_MARGIN_KIB)
+        longest_rise = _RISE_SPANS[-1]
         self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=longest_rise)
         # The start of the next report's window, and the start of the last report's window.
         self.next_window_start = self.last_window_start = self.cpu_points[0]
@@ -231,3 +241,56 @@ class LoadWatch:
                 if pod is not None and pod.is_measured and pod.ends_ns is None:
                     pod.report(report.pods.add(uid=uid), query.window_ms * NS_PER_MS)
         return report
+
+
+class _SpikeDetector:
+    """The recent samples of one resource of a container.
+
+    Normally the leader queries a container's usage every 15 seconds, and gets its mean over that time. These
+    are the regular reports. The extra report of a rise is a mean over fewer seconds, so a short burst would
+    look like a high load. Therefore a rise has to last for several samples, and has to exceed both the last
+    reported value and the container's recent peaks. A periodic or noisy load is left to the regular reports.
+
+    `margin` is added to each threshold, in the samples' unit, so that tiny changes of an idle container do
+    not count.
+    """
+
+    __slots__ = ("_margin", "_samples", "_streak", "_threshold")
+
+    def __init__(self, margin: int) -> None:
+        self._margin = margin
+        self._samples: deque[int] = deque(maxlen=_HISTORY_SAMPLES)
+        # The value that samples must exceed, derived from the last report. It is infinite before any report.
+        self._threshold = float("inf")
+        # An optimization: `add` scans `_samples` only when this has reached the shorter span. It counts the
+        # consecutive samples above `_threshold`. Overcounting is harmless, as the scan checks them again.
+        self._streak = 0
+
+    def record_reported(self, value: int) -> None:
+        """Records the value that was last reported to the autoscalers."""
+        self._threshold = self._threshold_for(value)
+        # The newest samples may already exceed the new threshold. Assume so, and let `add` check them.
+        self._streak = _RISE_SPANS[0]
+
+    def add(self, sample: int) -> int:
+        """Adds a sample. Returns the length, in samples, of the sharp rise that ends with it, or else 0."""
+        self._samples.append(sample)
+        self._streak = self._streak + 1 if sample > self._threshold else 0
+        if self._streak >= _RISE_SPANS[0]:
+            samples = list(self._samples)
+            for span in _RISE_SPANS:
+                earlier = samples[:-span]
+                least = min(samples[-span:])
+                if earlier and least > self._threshold and least > self._threshold_for(_peak(earlier, span)):
+                    return span
+        return 0
+
+    def _threshold_for(self, level: float) -> float:
+        return level * _RISE_FACTOR + self._margin
+
+
+def _peak(samples: list[int], span: int) -> float:
+    """The highest mean of `span` samples in a row."""
+    span = min(span, len(samples))
+    sums = [0, *accumulate(samples)]
+    return max(end - start for start, end in zip(sums, sums[span:], strict=False)) / span

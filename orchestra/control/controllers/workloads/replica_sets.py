@@ -7,6 +7,7 @@ loop after every `PODS_PER_STEP` pods.
 
 from collections import Counter
 from collections.abc import Mapping
+from typing import Final
 
 from orchestra.aio.time_slicing import run_time_sliced, yield_if_due
 from orchestra.aio.workqueue import WorkQueue
@@ -25,7 +26,7 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.status_throttle import StatusThrottle
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating
 from orchestra.control.controllers.plans.ownership import controller_of
-from orchestra.control.controllers.plans.pods import is_active, is_relevant_pod_change
+from orchestra.control.controllers.plans.pods import is_active, is_ready, is_relevant_pod_change
 from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff, replica_sets
@@ -33,10 +34,10 @@ from orchestra.control.controllers.workloads.plans.replica_sets import (
     ReplicaFailure,
     ReplicasObserved,
     ReplicasPlan,
+    UniformPodCounts,
 )
 from orchestra.control.controllers.workloads.pod_control import PodChanges, PodControl
-from orchestra.control.controllers.workloads.pod_counts import PodCounter
-from orchestra.informers import BY_CONTROLLER
+from orchestra.informers import BY_CONTROLLER, Informer, controller_uids
 from orchestra.objects.kinds import (
     DEPLOYMENT,
     NODE,
@@ -46,6 +47,7 @@ from orchestra.objects.kinds import (
     Kind,
 )
 from orchestra.objects.kinds.families import ReplicaSetLike
+from orchestra.objects.pods.labels import TOPOLOGY_LABELS, labels_of
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
 
@@ -54,6 +56,14 @@ _COMPONENTS: Mapping[Kind, str] = {
     REPLICA_SET: "replicaset-controller",
     REPLICATION_CONTROLLER: "replication-controller",
 }
+# The name of the index that groups pods that are alike: they have the same controller and the same labels.
+_BY_OWNER_AND_LABELS: Final = "alike"
+# The name of the index of pods that are inactive or not ready. A key is one of the three prefixes below,
+# followed by the uid of the pod's controller.
+_NOT_SERVING: Final = "unserving"
+_UNREADY = "unready/"
+_INACTIVE = "inactive/"
+_SILENT = "silent/"
 
 
 class ReplicasReconciler:
@@ -202,3 +212,56 @@ class ReplicasReconciler:
         # A Deployment is in a rollout while more than one of its ReplicaSets has or wants pods.
         is_rolling = sum(1 for each in siblings if each.spec.replicas or each.status.replicas) > 1
         return not is_rolling and replica_sets.is_only_progress(owner.status, status)
+
+
+def _owner_and_labels_keys(pod: core.Pod) -> list[str]:
+    # The pods of one template get different topology labels from their nodes.
+    labels = [label for label in labels_of(pod) if label[0] not in TOPOLOGY_LABELS]
+    return [f"{uid}{labels}" for uid in controller_uids(pod)]
+
+
+def _not_serving_keys(pod: core.Pod) -> list[str]:
+    if not is_active(pod):
+        prefix = _INACTIVE
+    elif not is_ready(pod):
+        prefix = _SILENT if is_silent_original(pod) else _UNREADY
+    else:
+        return []
+    return [prefix + uid for uid in controller_uids(pod)]
+
+
+class PodCounter:
+    """Counts pods by two indexes that it adds to the pod informer. Each has at most one entry per pod.
+
+    To save memory, the informer keeps many pods as bytes, and decodes them when they are read. With these
+    counts, the ReplicaSet controller can replace one pod of a large ReplicaSet without decoding all the
+    others.
+    """
+
+    def __init__(self, pods: Informer[core.Pod]) -> None:
+        self._pods = pods
+        pods.add_index(_BY_OWNER_AND_LABELS, _owner_and_labels_keys, of_metadata=True)
+        pods.add_index(_NOT_SERVING, _not_serving_keys)
+
+    def count(self, uid: str, inactive_max: int) -> tuple[UniformPodCounts, list[core.Pod]] | None:
+        """Returns the counts of an owner's active pods, and a list of its inactive pods.
+
+        `uid` is the owner's. The result is None, and the caller has to read all pods, if the owner has no
+        pods, if their labels differ (are not "uniform"), if more than `inactive_max` are inactive, or if one
+        needs a temporary replica.
+        """
+        pods = self._pods
+        total = pods.count_by_index(BY_CONTROLLER, uid)
+        inactive = pods.count_by_index(_NOT_SERVING, _INACTIVE + uid)
+        if inactive > inactive_max or pods.count_by_index(_NOT_SERVING, _SILENT + uid):
+            return None
+        # One pod of the owner, the last that was indexed. If all pods have its labels, it stands for them.
+        sample = pods.last_by_index(BY_CONTROLLER, uid)
+        if sample is None:
+            return None
+        if pods.count_by_index(_BY_OWNER_AND_LABELS, _owner_and_labels_keys(sample)[0]) != total:
+            return None
+        active = total - inactive
+        ready = active - pods.count_by_index(_NOT_SERVING, _UNREADY + uid)
+        uniform_counts = UniformPodCounts(sample=sample, active=active, ready=ready)
+        return uniform_counts, pods.by_index(_NOT_SERVING, _INACTIVE + uid)

@@ -12,13 +12,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import asdict, replace
 from pathlib import Path
+from typing import Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.apiserver.recorder import EventType, Recorder
 from orchestra.base.clock import Clock
-from orchestra.base.errors import NotFound, OrchestraError
+from orchestra.base.errors import ApiError, NotFound, OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import format_mebibytes
 from orchestra.base.units import NS_PER_SECOND
@@ -33,18 +34,21 @@ from orchestra.features.backups.control.job import (
     Traffic,
     run_in_child,
 )
-from orchestra.features.backups.control.ledger import entries, returns, turns
+from orchestra.features.backups.control.ledger import entries, turns
 from orchestra.features.backups.control.ledger.problems import find_problems
 from orchestra.features.backups.control.progress import BackupProgress
 from orchestra.features.backups.control.scratch import append_chunk, check_room, make_empty
 from orchestra.features.backups.control.settings import BackupSettings
-from orchestra.objects.kinds import NODE
+from orchestra.features.backups.model.inventory import data_sources
+from orchestra.objects.kinds import CONFIG_MAP, NODE
+from orchestra.objects.volumes.backups import LACKS_DATA
+from orchestra.objects.volumes.folder_records import RECORDS
 from orchestra.pb import coordination
 from orchestra.pb.backups_v1_pb2 import ItemPart
-from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
+from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger, Source
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.encryption import KEY_BYTES
-from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.persistence.backup_archive import DataArchiveWriter
 from orchestra.store.replication.member import Member
@@ -61,6 +65,7 @@ _RETRY_BACKOFF_MS = (2_000, 900_000)
 _SLEEP_SECONDS_MAX = 60
 # Progress is published this often. Each time is a write to the store.
 _ACTIVITY_SECONDS = 3
+_LOOK_SECONDS: Final = 5
 
 
 class ScheduledBackups:
@@ -178,7 +183,7 @@ class ScheduledBackups:
         while True:
             ticket, request = await progress.read_request(self._member.store, self._ledger)
             await self._notice_returned_nodes()
-            if self._items is not None and await returns.note_returned(self._ledger, self._items):
+            if self._items is not None and await _note_returned(self._ledger, self._items):
                 await progress.save_result(self._member.store, last, self._ledger, self._guards)
             now = self._now()
             if job := self._due_job(last, request, now):
@@ -198,7 +203,7 @@ class ScheduledBackups:
         """Sleeps, unless a user asks for a backup or restores a folder that the last one lacks."""
         store = self._member.store
         request = progress.wait_for_request(store, self._ledger)
-        await first_of(asyncio.sleep(seconds), request, returns.wait_for_records(self._ledger, store))
+        await first_of(asyncio.sleep(seconds), request, _wait_for_records(self._ledger, store))
 
     def _due_job(self, last: BackupProgress, request: BackUpRequest | None, now: int) -> BackupJob | None:
         ledger = self._ledger
@@ -408,3 +413,38 @@ def _report(recorder: Recorder, type_: EventType, reason: str, message: str) -> 
     subject.metadata.name = "backups"
     subject.metadata.namespace = "default"
     recorder.record(subject, type_, reason, message)
+
+
+def _lacking(ledger: Ledger) -> list[Source]:
+    return [each for each in ledger.sources if each.type == "folder" and LACKS_DATA in each.error]
+
+
+async def _note_returned(ledger: Ledger, items: BackupsService) -> bool:
+    """Rewords the errors of such folders, and makes their retries due. Returns whether there are any.
+
+    Until the next attempt, which may be hours away, `status` would otherwise advise a restore over good data.
+    """
+    lacking = {entries.saved_as(each): each for each in _lacking(ledger)}
+    if not lacking:
+        return False
+    has_changed = False
+    for data in await asyncio.to_thread(data_sources, await items.inventory_objects()):
+        if source := lacking.get(data.saved):
+            # The next attempt reports a node that does not answer.
+            with suppress(ApiError, TimeoutError):
+                async with asyncio.timeout(_LOOK_SECONDS):
+                    if not (await items.look(data)).missing:
+                        source.error = "its data was missing then"
+                        source.tried = 0
+                        has_changed = True
+    return has_changed
+
+
+async def _wait_for_records(ledger: Ledger, store: Store) -> None:
+    """Returns when the records of a folder that lacks its data may have changed, as in a restore."""
+
+    async def wait(namespace: str) -> None:
+        with store.watch(CONFIG_MAP.key(namespace, RECORDS).encode()) as watch:
+            await anext(watch)
+
+    await first_of(asyncio.Event().wait(), *map(wait, {each.namespace for each in _lacking(ledger)}))

@@ -3,7 +3,7 @@
 import asyncio
 import math
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -13,7 +13,6 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.printing.names import object_name
 from orchestra.cli.session import Session
-from orchestra.features.compose.commands.addresses import address_lines
 from orchestra.features.compose.commands.control.booting import ensure_cluster_for
 from orchestra.features.compose.commands.control.starting import removing_predecessors
 from orchestra.features.compose.commands.control.stopping import (
@@ -25,6 +24,7 @@ from orchestra.features.compose.commands.deploying import Change, Update, Update
 from orchestra.features.compose.commands.images import ImagePolicy
 from orchestra.features.compose.commands.log_streams import LogFollower, LogPrinter, LogRange
 from orchestra.features.compose.commands.projects import (
+    DeployedProject,
     Workload,
     check_services,
     progress_of,
@@ -36,9 +36,15 @@ from orchestra.features.compose.commands.startup import Expectations
 from orchestra.features.compose.commands.waiting import wait_for_services
 from orchestra.features.compose.commands.workloads import is_finished
 from orchestra.features.compose.containers import ServiceContainer
+from orchestra.features.compose.conversion.labels import SERVICE_LABEL
+from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.project import Project
+from orchestra.features.ingress.model import exposing, https
+from orchestra.features.published_ports.commands import port_lines
 from orchestra.objects.codec.zero_values import same
-from orchestra.pb import storage
+from orchestra.objects.kinds import INGRESS, SERVICE
+from orchestra.objects.network.private_hosts import is_in_domain
+from orchestra.pb import networking, storage
 
 _ATTACHED_FLAGS: Final = (
     "abort-on-container-exit",
@@ -63,6 +69,7 @@ _OUTCOME_WORDS: Final = {
 _STOPPED_EXIT_CODE: Final = 143
 # After this long without output, the last lines of stopped containers are no longer waited for.
 _LAST_LINES_SECONDS: Final = 2.0
+_ROUTE_SECONDS: Final = 10.0
 
 
 async def run_up(session: Session) -> int:
@@ -222,7 +229,7 @@ async def wait_until_started(
 async def print_addresses(session: Session, update: Update) -> None:
     services = update.conversion.services
     labels = {services[name].label for name in update.services or services}
-    for line in await address_lines(update.deployed, update.target, labels):
+    for line in await _address_lines(update.deployed, update.target, labels):
         (session.warn if line.startswith("warning:") else session.print_line)(line)
 
 
@@ -333,3 +340,44 @@ class _AttachedRun:
             self._update.deployed, self._services, self._progress, grace_seconds_of(self._session)
         )
         await first_of(asyncio.wait([logs]), self._printer.wait_until_quiet(_LAST_LINES_SECONDS))
+
+
+async def _address_lines(deployed: DeployedProject, target: Target, labels: Collection[str]) -> list[str]:
+    """Returns a line for each published port and each host name of the services with these labels."""
+    client = deployed.client
+    services = await client.list(SERVICE, deployed.namespace, labels=deployed.selector)
+    ingresses = await client.list(INGRESS, deployed.namespace, labels=deployed.selector)
+    local = [node for node in target.nodes if node.metadata.name in target.local_nodes]
+    lines = [
+        line
+        for service in services
+        if service.metadata.labels.get(SERVICE_LABEL) in labels
+        for line in port_lines(service, is_local=bool(local))
+    ]
+    checks = [
+        _check_route(deployed, ingress, route, is_local=bool(local))
+        for ingress in ingresses
+        if ingress.metadata.labels.get(SERVICE_LABEL) in labels
+        for route in exposing.routes_of(ingress)
+    ]
+    return [*lines, *await asyncio.gather(*checks)]
+
+
+async def _check_route(
+    deployed: DeployedProject, ingress: networking.Ingress, route: exposing.IngressRoute, *, is_local: bool
+) -> str:
+    from orchestra.features.ingress.commands.waiting import wait_for_route
+
+    name = ingress.metadata.labels[SERVICE_LABEL]
+    route = route._replace(host=route.host.replace("*", "www"))
+    check = await wait_for_route(deployed.client, ingress, route, _ROUTE_SECONDS)
+    url = route.url(check.port)
+    if check.why_not:
+        return f"warning: {url} does not answer yet: {check.why_not}. See `orchestra why {url}`"
+    remarks = []
+    if not (is_local and is_in_domain(route.host, "localhost")):
+        address = "this machine" if check.addresses[0].startswith("127.") else check.addresses[0]
+        remarks.append(f"once that name points to {address}")
+    if exposing.issuer_of(ingress, route.host) == https.CLUSTER:
+        remarks.append("with a certificate from the cluster's own authority")
+    return f"{name} answers at  {url}  ({', '.join(remarks)})" if remarks else f"{name} answers at  {url}"

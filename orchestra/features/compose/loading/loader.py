@@ -11,18 +11,20 @@ from orchestra.features.compose.loading.consistency import Finding, check_contai
 from orchestra.features.compose.loading.context import NOWHERE, Limits, LoadContext
 from orchestra.features.compose.loading.defaults import normalize
 from orchestra.features.compose.loading.discovery import Discovery, discover, is_enabled
+from orchestra.features.compose.loading.env_files import parse_env_file, parse_raw_env_file
 from orchestra.features.compose.loading.interpolation import interpolate, lookup_in
 from orchestra.features.compose.loading.paths import drive_as_directory
 from orchestra.features.compose.loading.readers import Reader
 from orchestra.features.compose.loading.schema import DecodedService, decode
-from orchestra.features.compose.loading.service_files import read_service_files
 from orchestra.features.compose.model import Model
-from orchestra.features.compose.project import Project
+from orchestra.features.compose.project import KeyPath, Project
+from orchestra.objects.syntax.tree import Location
 
 DEFAULT_LIMITS = Limits()
 # For Compose files that users paste into the dashboard, which a master loads. A project as large as
 # self-hosted Sentry, with 57 services, is within these limits.
 PASTED_TEXT_LIMITS = Limits(values=25_000, characters=2**20, files=200)
+_PARSERS = {"": parse_env_file, ".env": parse_env_file, "raw": parse_raw_env_file}
 
 
 def load_project(
@@ -79,7 +81,7 @@ def load_project(
         locations=locations,
     )
     project = _select_services(context, project, services)
-    env_file_variables = read_service_files(context, model, environment, locations)
+    env_file_variables = _read_service_files(context, model, environment, locations)
     context.raise_errors()
     return replace(project, env_file_variables=env_file_variables, warnings=context.warnings)
 
@@ -154,3 +156,89 @@ def _select_services(context: LoadContext, project: Project, names: Sequence[str
     unused = {key: volume for key, volume in volumes.items() if key not in model.get("volumes", {})}
     disabled = tuple(name for name in defined if name not in selected)
     return replace(project, profiles=tuple(profiles), disabled_services=disabled, unused_volumes=unused)
+
+
+def _read_service_files(
+    context: LoadContext, model: Model, environment: Mapping[str, str], locations: dict[KeyPath, Location]
+) -> dict[str, frozenset[str]]:
+    """Changes the model's services in place, and adds the locations of the values from the files.
+
+    It runs last and only for enabled services, so the files of a disabled service need not exist.
+
+    Returns, for each service that has any, the names of the variables whose values come from its files.
+    """
+    from_files = {}
+    for name, each in model["services"].items():
+        service = cast("DecodedService", each)
+        written = set(service.get("environment", ()))
+        _read_env_files(context, service, ("services", name), environment, locations)
+        added = frozenset(service.get("environment", ())) - written
+        if added:
+            from_files[name] = added
+        _read_label_files(context, service, ("services", name), locations)
+    return from_files
+
+
+def _read_env_files(
+    context: LoadContext,
+    service: DecodedService,
+    path: KeyPath,
+    environment: Mapping[str, str],
+    locations: dict[KeyPath, Location],
+) -> None:
+    written = service.get("environment", {})
+    variables: dict[str, str] = {}
+
+    def lookup(name: str) -> str | None:
+        return environment.get(name, written.get(name))
+
+    for index, env_file in enumerate(service.pop("env_file", ())):
+        entry = (*path, "env_file", index)
+        file = context.paths.absolute(env_file["path"], context.paths.working_directory)
+        name = context.file_name(file)
+        parse = _PARSERS.get(env_file.get("format", ""))
+        if not context.reader.is_file(file):
+            if env_file.get("required", True):
+                context.error(locations[entry], _why_missing(context, file), entry)
+        elif parse is None:
+            context.error(locations[entry], 'the only value of "format" is raw', entry)
+        else:
+            text = context.read_text(file, locations[entry], entry)
+            for variable, location in parse(context, text, name, variables, lookup).items():
+                if variable not in written:
+                    locations[(*path, "environment", variable)] = location
+    if variables:
+        service["environment"] = {**variables, **written}
+
+
+def _why_missing(context: LoadContext, file: str) -> str:
+    """Returns the message for a path that is no file. It may be a directory, or in one that is unreadable."""
+    name = context.file_name(file)
+    try:
+        context.reader.read(file, 0)
+    except OSError as error:
+        if not isinstance(error, FileNotFoundError):
+            return f"cannot read {name}: {error.strerror or error}"
+    return f"the file {name} does not exist"
+
+
+def _read_label_files(
+    context: LoadContext, service: DecodedService, path: KeyPath, locations: dict[KeyPath, Location]
+) -> None:
+    written = service.get("labels", {})
+    labels: dict[str, str] = {}
+    for index, label_file in enumerate(service.pop("label_file", ())):
+        entry = (*path, "label_file", index)
+        file = context.paths.absolute(label_file, context.paths.working_directory)
+        text = context.read_text(file, locations[entry], entry)
+        # Variables in a label file refer to other labels, not to the environment.
+        from_file: dict[str, str] = {}
+        defined_at = parse_env_file(context, text, context.file_name(file), from_file, labels.get)
+        for label, location in defined_at.items():
+            if label not in written:
+                # The values of a private file are protected like those of variables.
+                private = replace(location, template=f"${{{label}}}")
+                locations[(*path, "labels", label)] = location if context.reader.is_public(file) else private
+        labels.update(from_file)
+    if labels:
+        service["labels"] = {**labels, **written}

@@ -16,8 +16,7 @@ from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, WAKES
 from orchestra.pb import core, discovery
 from orchestra_agent.features.scale_to_zero.held_packets import SERVICE_PACKETS_MAX
-from orchestra_agent.features.scale_to_zero.packet_holder import PacketHolder
-from orchestra_agent.features.scale_to_zero.packet_queue import PacketQueue
+from orchestra_agent.features.scale_to_zero.packet_holder import PacketHolder, PacketQueue
 from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network import devices

@@ -5,8 +5,8 @@ import tarfile
 
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Descriptor
+from orchestra_agent.images.puller.layers import unpack
 from orchestra_agent.images.puller.plans import ImageLayer
-from orchestra_agent.images.puller.unpacking import unpack
 
 
 def entry(name, data=b"", **fields):

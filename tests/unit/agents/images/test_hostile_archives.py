@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Descriptor
 from orchestra_agent.images.puller import limits
+from orchestra_agent.images.puller.layers import unpack
 from orchestra_agent.images.puller.limits import LayerRejected
 from orchestra_agent.images.puller.plans import ImageLayer
-from orchestra_agent.images.puller.unpacking import unpack
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.spawner.filesystem import image_rootfs
 from tests.unit.agents.images.archives import archive, directory, entry, hard_link, sparse, symlink, unpacked

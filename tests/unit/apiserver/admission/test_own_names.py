@@ -9,8 +9,7 @@ from orchestra.base.errors import Forbidden, Invalid
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.own_names import RESTORER
-from orchestra.objects.own_names.catalog import catalog
-from orchestra.objects.own_names.problems import drop_ineffective, problems_in
+from orchestra.objects.own_names.problems import catalog, drop_ineffective, problems_in
 from orchestra.objects.own_names.usages import usages_in
 from orchestra.objects.workloads.controller_revisions import revision_data
 from orchestra.objects.workloads.jobs import job_from

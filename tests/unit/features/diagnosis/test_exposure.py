@@ -6,7 +6,7 @@ import contextlib
 import pytest
 
 from orchestra.base.errors import Forbidden
-from orchestra.cli.printing.exposure import footnotes, openings_table
+from orchestra.cli.verbs.exposure import footnotes, openings_table
 from orchestra.features.diagnosis.control.exposure.hosts import sign_in_of
 from orchestra.features.diagnosis.control.exposure.listing import list_exposure
 from orchestra.features.diagnosis.control.exposure.reach import NAMES_MAX, Nodes, Reach

@@ -13,7 +13,7 @@ from orchestra.features.vpn.api.gateways import (
     relay_for,
     routes_problem,
 )
-from orchestra.features.vpn.commands.wireguard_config import config_text
+from orchestra.features.vpn.commands.vpn import config_text
 from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.network.sites import UPLINK_ANNOTATION
 from orchestra.pb import core

@@ -7,9 +7,9 @@ import ssl
 import sys
 
 from orchestra.base.clock import SystemClock
-from orchestra.features.diagnosis.control.notifications.channel import Channel
 from orchestra.features.diagnosis.control.notifications.delivery import send_message
 from orchestra.features.diagnosis.control.notifications.messages import Message
+from orchestra.features.diagnosis.control.notifications.notifier import Channel
 from orchestra.features.diagnosis.control.notifications.stored_state import ChannelState
 from orchestra.features.diagnosis.model.notifications import read_destination
 from orchestra.hosts.local.addresses import free_port

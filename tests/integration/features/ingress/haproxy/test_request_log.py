@@ -19,7 +19,7 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.features.ingress.haproxy.global_sections import ADMIN_SOCKET
 from orchestra_agent.features.ingress.haproxy.proxy import HAProxyController
 from orchestra_agent.features.ingress.haproxy.request_log.follower import RecordFollower
-from orchestra_agent.features.ingress.monitoring import busy_routes
+from orchestra_agent.features.ingress.monitoring import monitor as busy_routes
 from orchestra_agent.features.ingress.monitoring.monitor import RouteMonitor
 from tests.integration.features.ingress.haproxy.ingresses import serve
 from tests.integration.features.ingress.haproxy.rig import PATTERN, backend, host, read_message, rule

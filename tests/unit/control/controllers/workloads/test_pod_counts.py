@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from orchestra.control.controllers.workloads.plans import replica_sets
 from orchestra.control.controllers.workloads.plans.replica_sets import ReplicasObserved
-from orchestra.control.controllers.workloads.pod_counts import PodCounter
+from orchestra.control.controllers.workloads.replica_sets import PodCounter
 from orchestra.informers import BY_CONTROLLER, controller_uids
 from orchestra.informers.cache import ObjectCache
 from orchestra.objects.pods.network import ZONE_LABEL

@@ -14,7 +14,7 @@ frontend's name.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -32,15 +32,23 @@ from orchestra_agent.features.ingress.haproxy.hosts import (
     level_of,
     weighted_target,
 )
+from orchestra_agent.features.ingress.haproxy.policies.builder import BackendBuilder, Phase
 from orchestra_agent.features.ingress.haproxy.policies.client_certificates import verifier_name
-from orchestra_agent.features.ingress.haproxy.spec import BackendSpec, Resource, front_id, section
+from orchestra_agent.features.ingress.haproxy.policies.source_ranges import STORE_CLIENT, range_conditions
+from orchestra_agent.features.ingress.haproxy.policies.tls import tls_arguments
+from orchestra_agent.features.ingress.haproxy.spec import (
+    STREAM_DIRECTIVES,
+    BackendSpec,
+    Resource,
+    front_id,
+    section,
+)
 from orchestra_agent.features.ingress.haproxy.tls.options import (
     ciphers_option,
     file_option,
     unused_server,
     versions_option,
 )
-from orchestra_agent.features.ingress.haproxy.tls.streams import CLOSED, stream_backends
 
 # The marks of the entries: for the dispatcher, for a connection that STREAMS has decrypted, and for the
 # Gateway's listener to which a name belongs.
@@ -59,6 +67,8 @@ TERMINATORS_MAX: Final = 64
 # CA has verified. Session tickets still work, because each line has its own keys for them.
 _NO_SESSION_CACHE: Final = Resource("global", "session-cache", section(["tune.ssl.cachesize 0"]))
 _CURVES: Final = ("X25519", "X448", "prime256v1", "secp384r1", "secp521r1")
+# The backend that closes each connection.
+CLOSED: Final = BackendSpec(section([*STREAM_DIRECTIVES, "tcp-request content reject"]))
 
 
 @dataclass
@@ -97,7 +107,9 @@ def plan_host_connections(
         return
     try:
         if host.HasField("stream"):
-            _add_stream(stream_backends(host.stream, front), rejected, plan, plan.mark_of(host.stream.source))
+            _add_stream(
+                _stream_backends(host.stream, front), rejected, plan, plan.mark_of(host.stream.source)
+            )
         elif host.HasField("tls"):
             _add_terminator(host.tls, rejected, plan)
     except UnservableRule as why:
@@ -263,3 +275,41 @@ def _levels(hosts: Iterable[routes.Host]) -> list[int]:
 
 def _entry(host: routes.Host, frontend: str, mark: str) -> str:
     return host.name.removeprefix("*.") + level_mark(f"{frontend}.{mark}", level_of(host))
+
+
+def _stream_backends(stream: routes.Stream, front: routes.Front) -> dict[BackendSpec, int]:
+    """Returns a stream's backends, each with its weight. Raises: UnservableRule.
+
+    Streams come from TLSRoutes, TCPRoutes and the annotation ssl-passthrough.
+    """
+    if any(field.name != "sources" for field, _ in stream.access.ListFields()):
+        raise UnservableRule("only the client's address can be checked when a connection is forwarded whole")
+    weights: dict[BackendSpec, int] = {}
+    for reference in stream.backends:
+        backend = _backend(stream, reference, front) if reference.service else CLOSED
+        weights[backend] = weights.get(backend, 0) + max(reference.weight, 1)
+    return weights or {CLOSED: 1}
+
+
+def _backend(stream: routes.Stream, reference: routes.Backend, front: routes.Front) -> BackendSpec:
+    builder = BackendBuilder(routes.Rule(source=stream.source), reference, front)
+    builder.add(Phase.VARIABLES, *STREAM_DIRECTIVES)
+    builder.add(Phase.ACCESS, *_source_check(stream.access, builder))
+    builder.tls_arguments = tls_arguments(reference, builder.resources, is_http=False)
+    if builder.tls_arguments:
+        builder.add(Phase.FORWARDING, unused_server(builder.tls_arguments))
+    # The protocol would only add the arguments for HTTP/2 or HTTPS.
+    return builder.build()._replace(protocol=routes.Backend.HTTP)
+
+
+def _source_check(access: routes.Access, builder: BackendBuilder) -> Iterator[str]:
+    """Yields the directives that close a refused client's connection. The first matching rule decides."""
+    if not access.sources:
+        return
+    yield STORE_CLIENT.replace("http-request", "tcp-request content")
+    yield "tcp-request content reject unless { src -m found }"
+    for source in access.sources:
+        deciding = f"tcp-request content set-var(txn.source) str({'allow' if source.allow else 'deny'})"
+        for condition in range_conditions(builder, source.ranges):
+            yield f"{deciding} if !{{ var(txn.source) -m found }} {condition}"
+    yield "tcp-request content reject if { var(txn.source) -m str deny }"

@@ -1,1 +1,0 @@
-"""Checks of a whole project, which change no object."""
