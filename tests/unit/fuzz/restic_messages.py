@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from orchestra.base.errors import BadRequest, OrchestraError, UsageError
 from orchestra.features.backups.commands.stored_backups import parse_moment
+from orchestra.features.backups.control.backup_file.stored_file import decode_summary
 from orchestra.features.backups.control.parts.image_layout import SavedImages, decode_saved_images
 from orchestra.features.backups.control.parts.store_layout import decode_thin_file
 from orchestra.features.backups.control.restic.layout import (
@@ -13,7 +14,6 @@ from orchestra.features.backups.control.restic.layout import (
     encode_reference,
 )
 from orchestra.features.backups.control.restic.repository import take_request
-from orchestra.features.backups.control.stored_file import decode_summary
 from orchestra.features.backups.restic.keys import Password
 from orchestra.pb.restic_v1_pb2 import RestRequest
 

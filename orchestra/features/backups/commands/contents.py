@@ -10,7 +10,7 @@ from orchestra.cli.local.progress import pluralize
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
-from orchestra.features.backups.control.contents import Contents
+from orchestra.features.backups.control.backup_file.contents import Contents
 from orchestra.store.persistence.backup_archive import DataArchiveWriter
 from orchestra.store.persistence.disk import SystemDisk
 

@@ -26,7 +26,7 @@ from orchestra.features.backups.control.plan import SUFFIX
 from orchestra.pb.trust_v1_pb2 import Keyring
 
 if TYPE_CHECKING:
-    from orchestra.features.backups.control.contents import Contents
+    from orchestra.features.backups.control.backup_file.contents import Contents
     from orchestra.features.backups.control.restoring.files import LocalBackup
     from orchestra.store.replication.backups.backup import BackupInfo
     from orchestra.store.replication.storage.bootstrap import Bootstrap
@@ -54,7 +54,7 @@ def _print_summary(
     session: Session, file: Path, info: "BackupInfo", extra_fields: dict[str, object] | None = None
 ) -> "Contents":
     """Prints a summary of a backup, and returns its contents. JSON and YAML also get the `extra_fields`."""
-    from orchestra.features.backups.control.contents import contents_of
+    from orchestra.features.backups.control.backup_file.contents import contents_of
 
     contents = contents_of(file)
     _print_figures(session, info, contents, extra_fields or {})
@@ -236,10 +236,10 @@ async def list_scheduled(session: Session) -> int:
 async def status(session: Session) -> int:
     """Checks a backup, and prints what it holds."""
     _output_format(session)
+    from orchestra.features.backups.control.backup_file.stored_file import checked_summary
     from orchestra.features.backups.control.destinations import open_destination
     from orchestra.features.backups.control.restoring.files import decrypted, download_whole, is_locked
     from orchestra.features.backups.control.restoring.images import BackupImages
-    from orchestra.features.backups.control.stored_file import checked_summary
     from orchestra.store.replication.backups.backup import check_store
 
     async with stored_backup(session) as stored:

@@ -13,13 +13,13 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.client import Client
 from orchestra.features.backups.control import plan, survey
+from orchestra.features.backups.control.backup_file.scratch import NoRoom, check_room
 from orchestra.features.backups.control.destinations import BackupDestination
 from orchestra.features.backups.control.job import BackupJob
 from orchestra.features.backups.control.ledger import entries, turns
 from orchestra.features.backups.control.restic import layout
 from orchestra.features.backups.control.restic.repository import OnProgress
 from orchestra.features.backups.control.restic.saving import ResticBackup
-from orchestra.features.backups.control.scratch import NoRoom, check_room
 from orchestra.features.backups.model.inventory import INVENTORY_KINDS, DataSource, data_sources
 from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.volumes.backups import SavedVolume

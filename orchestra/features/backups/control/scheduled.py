@@ -26,6 +26,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.client.credentials import Credentials
 from orchestra.features.backups.api.service import BackupsService
 from orchestra.features.backups.control import plan, progress
+from orchestra.features.backups.control.backup_file.scratch import append_chunk, check_room, make_empty
 from orchestra.features.backups.control.job import (
     BackupJob,
     BackupOutcome,
@@ -37,7 +38,6 @@ from orchestra.features.backups.control.job import (
 from orchestra.features.backups.control.ledger import entries, turns
 from orchestra.features.backups.control.ledger.problems import find_problems
 from orchestra.features.backups.control.progress import BackupProgress
-from orchestra.features.backups.control.scratch import append_chunk, check_room, make_empty
 from orchestra.features.backups.control.settings import BackupSettings
 from orchestra.features.backups.model.inventory import data_sources
 from orchestra.objects.kinds import CONFIG_MAP, NODE

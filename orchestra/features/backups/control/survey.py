@@ -9,13 +9,13 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.mount_tables import mount_point_of, read_mounts
 from orchestra.features.backups.control import plan
+from orchestra.features.backups.control.backup_file.outline import StoredContent, fetch_outline
+from orchestra.features.backups.control.backup_file.scratch import check_room
 from orchestra.features.backups.control.destinations import BackupDestination, LocalFolder
 from orchestra.features.backups.control.job import BackupJob
 from orchestra.features.backups.control.ledger import entries, mounts
 from orchestra.features.backups.control.ledger.retention import COPIES_MAX
-from orchestra.features.backups.control.outline import StoredContent, fetch_outline
 from orchestra.features.backups.control.restic.layout import KEYS_ITEM, VolumeInBackup, volumes_in
-from orchestra.features.backups.control.scratch import check_room
 from orchestra.images.records import BACKUP_ITEM_PREFIX
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.volumes.backups import SavedVolume, describe

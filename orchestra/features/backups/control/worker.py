@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.errors import OrchestraError
 from orchestra.features.backups.control import plan, survey
-from orchestra.features.backups.control.contents import Contents, contents_of
+from orchestra.features.backups.control.backup_file.contents import Contents, contents_of
+from orchestra.features.backups.control.backup_file.stored_file import read_back, store_file
 from orchestra.features.backups.control.destinations import BackupDestination, open_destination
 from orchestra.features.backups.control.job import BackupJob, BackupOutcome, ProbeJob, Traffic, send, serve
 from orchestra.features.backups.control.ledger import entries, inheritance, retention
 from orchestra.features.backups.control.s3.line import Line
 from orchestra.features.backups.control.settings import BucketAddress
-from orchestra.features.backups.control.stored_file import read_back, store_file
 from orchestra.objects.kinds import REGISTRY
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, StoredBackup
 from orchestra.pb.trust_v1_pb2 import Keyring, MasterKeys

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from orchestra.base.errors import Forbidden
-from orchestra.features.backups.control import encryption
+from orchestra.features.backups.control.backup_file import encryption
 from orchestra.features.backups.control.enabling.record import read_record
 from orchestra.features.backups.control.progress import load_progress
 from orchestra.features.compose.project_files import FilesOrigin, origin_of, store_files

@@ -7,11 +7,11 @@ from contextlib import closing
 import pytest
 
 from orchestra.base.errors import OrchestraError
+from orchestra.features.backups.control.backup_file.stored_file import read_back, store_file
 from orchestra.features.backups.control.destinations import LocalFolder
 from orchestra.features.backups.control.job import BackupJob, ResticJob, Traffic
 from orchestra.features.backups.control.parts.custody import Custody
 from orchestra.features.backups.control.plan import Backup
-from orchestra.features.backups.control.stored_file import read_back, store_file
 from orchestra.features.backups.control.worker import run_job
 from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.store.persistence.backup_archive import DataArchiveWriter

@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.control import encryption
+from orchestra.features.backups.control.backup_file import encryption
 from orchestra.features.backups.control.destinations import LocalFolder
 from orchestra.features.backups.control.enabling.passwords import StoredPasswords
 from orchestra.features.backups.control.job import Traffic

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from orchestra.cli.session import Session
 from orchestra.features.backups.commands.contents import print_contents
-from orchestra.features.backups.control.contents import Contents, Count
+from orchestra.features.backups.control.backup_file.contents import Contents, Count
 
 
 def test_a_tenants_path_cannot_control_the_terminal():

@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError
+from orchestra.features.backups.control.backup_file.encryption import encrypt_in_place
 from orchestra.features.backups.control.destinations import LocalFolder
-from orchestra.features.backups.control.encryption import encrypt_in_place
 from orchestra.features.backups.control.job import BackupJob, Traffic
 from orchestra.features.backups.control.parts.custody import Custody
 from orchestra.features.backups.control.parts.store_layout import IDS_ITEM, PartList

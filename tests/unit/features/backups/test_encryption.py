@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from orchestra.features.backups.control.encryption import (
+from orchestra.features.backups.control.backup_file.encryption import (
     SEGMENT_BYTES,
     check_without_key,
     decrypt,

@@ -14,13 +14,14 @@ from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.control import encryption, plan
+from orchestra.features.backups.control import plan
+from orchestra.features.backups.control.backup_file import encryption
+from orchestra.features.backups.control.backup_file.outline import StoredContent, fetch_outline
+from orchestra.features.backups.control.backup_file.scratch import check_room
 from orchestra.features.backups.control.destinations import BackupDestination, write_verified
 from orchestra.features.backups.control.job import BackupJob, OtherSeries, Traffic
-from orchestra.features.backups.control.outline import StoredContent, fetch_outline
 from orchestra.features.backups.control.restic import layout
 from orchestra.features.backups.control.restic.repository import Repository, volume_repositories
-from orchestra.features.backups.control.scratch import check_room
 from orchestra.features.backups.restic.keys import Password, file_name
 from orchestra.security.access.keyring.key_file import load_keys
 from orchestra.store.persistence.errors import Damaged, DataArchiveDamaged, StorageError

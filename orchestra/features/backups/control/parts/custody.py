@@ -15,11 +15,12 @@ from contextlib import closing
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.control import encryption, plan
+from orchestra.features.backups.control import plan
+from orchestra.features.backups.control.backup_file import encryption
+from orchestra.features.backups.control.backup_file.outline import StoredContent, fetch_outline
 from orchestra.features.backups.control.destinations import BackupDestination, LocalFolder, write_verified
 from orchestra.features.backups.control.job import BackupJob, Traffic
 from orchestra.features.backups.control.ledger import entries
-from orchestra.features.backups.control.outline import StoredContent, fetch_outline
 from orchestra.features.backups.control.parts import image_layout, store_layout
 from orchestra.features.backups.control.restic.scrubbing import CYCLE_SECONDS, SHARE_BYTES_MAX
 from orchestra.pb.ledger_v1_pb2 import Ledger

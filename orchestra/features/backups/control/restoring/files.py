@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.features.backups.control import encryption
+from orchestra.features.backups.control.backup_file import encryption
+from orchestra.features.backups.control.backup_file.outline import StoredContent, fetch_outline, is_bulk
 from orchestra.features.backups.control.destinations import open_destination
-from orchestra.features.backups.control.outline import StoredContent, fetch_outline, is_bulk
 from orchestra.features.backups.control.parts import store_layout, store_transfer
 from orchestra.features.backups.control.restic import layout
 from orchestra.features.backups.control.settings import Location

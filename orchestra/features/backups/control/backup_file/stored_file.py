@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.control import encryption
-from orchestra.features.backups.control.contents import Contents, Count, contents_of
+from orchestra.features.backups.control.backup_file import encryption
+from orchestra.features.backups.control.backup_file.contents import Contents, Count, contents_of
+from orchestra.features.backups.control.backup_file.outline import is_bulk
 from orchestra.features.backups.control.destinations import BackupDestination
 from orchestra.features.backups.control.job import BackupJob
-from orchestra.features.backups.control.outline import is_bulk
 from orchestra.features.backups.control.parts import store_layout, store_transfer
 from orchestra.features.backups.control.parts.image_layout import IDS_ITEM
 from orchestra.security.access.keyring.key_file import load_keys

@@ -15,8 +15,8 @@ from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
+from orchestra.features.backups.control.backup_file.encryption import SEGMENT_BYTES, Segments
 from orchestra.features.backups.control.destinations import BackupDestination, LocalFolder
-from orchestra.features.backups.control.encryption import SEGMENT_BYTES, Segments
 from orchestra.images.records import BACKUP_ITEM_PREFIX
 from orchestra.objects.volumes.backups import parse_volume_item
 from orchestra.store.persistence.backup_archive import DataArchive, ItemPlace, snapshot_length
