@@ -19,14 +19,7 @@ from orchestra.apiserver.admission.reviewing import PreconditionsOutdated
 from orchestra.apiserver.encoding import ObjectDecoder, UnreadableObject
 from orchestra.apiserver.guarded_store import GuardedStore, as_api_errors
 from orchestra.apiserver.lists.lister import newest_revision
-from orchestra.base.errors import (
-    AlreadyExists,
-    BadRequest,
-    DeadlineExceeded,
-    Expired,
-    NotFound,
-    Unavailable,
-)
+from orchestra.base.errors import AlreadyExists, BadRequest, DeadlineExceeded, Expired, NotFound, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from orchestra.objects.kinds.registry import Registry

@@ -15,14 +15,7 @@ from typing import Any, Generic, TypeVar
 
 from orchestra.base.errors import InternalError
 from orchestra.base.varint import read_varint, varint
-from orchestra.objects.kinds import (
-    CUSTOM_RESOURCE_DEFINITION,
-    EVENT,
-    SECRET,
-    ApiObject,
-    Kind,
-    ObjectT,
-)
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, SECRET, ApiObject, Kind, ObjectT
 from orchestra.objects.ownership.packing import MARK, expanded, with_expanded_fields
 from orchestra.pb import PARSE_ERRORS
 from orchestra.store.mvcc.model import KeyValue

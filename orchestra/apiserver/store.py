@@ -24,13 +24,7 @@ from orchestra.apiserver.defined_kinds import DefinedKinds
 from orchestra.apiserver.encoding import ObjectDecoder, encode_for_client
 from orchestra.apiserver.extension_client import ExtensionClient
 from orchestra.apiserver.guarded_store import GuardedStore
-from orchestra.apiserver.lists.lister import (
-    EncodedPage,
-    Filter,
-    LazilyEncoded,
-    ObjectPage,
-    newest_revision,
-)
+from orchestra.apiserver.lists.lister import EncodedPage, Filter, LazilyEncoded, ObjectPage, newest_revision
 from orchestra.apiserver.options import WriteOptions
 from orchestra.apiserver.verbs.pods import PodWriter
 from orchestra.apiserver.watches.object_watch import ObjectWatch

@@ -4,14 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.kinds import (
-    CONTROLLER_REVISION,
-    DEPLOYMENT,
-    REPLICA_SET,
-    ApiObject,
-    Kind,
-    kind_of,
-)
+from orchestra.objects.kinds import CONTROLLER_REVISION, DEPLOYMENT, REPLICA_SET, ApiObject, Kind, kind_of
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads.controller_revisions import owned_revisions, template_in
 from orchestra.objects.workloads.revisions import CHANGE_CAUSE, REVISION, owned_replica_sets, revision_of

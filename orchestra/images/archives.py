@@ -26,15 +26,7 @@ from orchestra.images.oci.manifests import (
     Index,
     parse_manifest,
 )
-from orchestra.images.trees import (
-    Blob,
-    BuildError,
-    ImageTree,
-    canonical_json,
-    image_of,
-    index_of,
-    load_tree,
-)
+from orchestra.images.trees import Blob, BuildError, ImageTree, canonical_json, image_of, index_of, load_tree
 from orchestra.images.workspace import BuildWorkspace
 
 _TAR_ENTRIES_MAX: Final = 20_000

@@ -35,13 +35,7 @@ from orchestra.aio.rpc.metadata import MASTER_TIME
 from orchestra.aio.rpc.services import method_of, path_of, takes_encoded
 from orchestra.aio.rpc.status import abort, code_of, from_call_error
 from orchestra.aio.rpc.web import HttpHandler
-from orchestra.base.errors import (
-    ApiError,
-    DeadlineExceeded,
-    InternalError,
-    OrchestraError,
-    Unavailable,
-)
+from orchestra.base.errors import ApiError, DeadlineExceeded, InternalError, OrchestraError, Unavailable
 from orchestra.base.log import get_logger
 
 log = get_logger("rpc")

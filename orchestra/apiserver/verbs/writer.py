@@ -35,12 +35,7 @@ from orchestra.apiserver.verbs import deleting, patching
 from orchestra.apiserver.verbs.evicting import Evictor
 from orchestra.apiserver.writes.chain import FieldManagers, WriteChain
 from orchestra.apiserver.writes.commit import Committer, conflict_error
-from orchestra.apiserver.writes.operations import (
-    AllocateWrite,
-    CreateWrite,
-    DeleteWrite,
-    UpdateWrite,
-)
+from orchestra.apiserver.writes.operations import AllocateWrite, CreateWrite, DeleteWrite, UpdateWrite
 from orchestra.apiserver.writes.retrier import CREATE_TRIES, WRITE_TRIES_WITHOUT_BACKOFF, Retrier
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
@@ -48,15 +43,7 @@ from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_byt
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, requests
-from orchestra.objects.kinds import (
-    EVENT,
-    SERVICE,
-    ApiObject,
-    Kind,
-    ObjectT,
-    api_version_of,
-    kind_of,
-)
+from orchestra.objects.kinds import EVENT, SERVICE, ApiObject, Kind, ObjectT, api_version_of, kind_of
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import FieldSelector, Selector

@@ -18,13 +18,7 @@ from orchestra.apiserver.encoding import ObjectDecoder
 from orchestra.apiserver.guarded_store import GuardedStore, as_api_errors
 from orchestra.apiserver.lists.filters import BulkFilter, Filter
 from orchestra.apiserver.lists.lister import CHUNK_KEYS, newest_revision, wait_for_revision
-from orchestra.apiserver.watches.events import (
-    BATCH_BYTES,
-    EventFactory,
-    ObjectBatch,
-    ObjectEvent,
-    weight_of,
-)
+from orchestra.apiserver.watches.events import BATCH_BYTES, EventFactory, ObjectBatch, ObjectEvent, weight_of
 from orchestra.apiserver.watches.watch_cache import BOOKMARK_EVENTS, Cursor, WatchCache
 from orchestra.base.errors import Expired
 from orchestra.objects.kinds import ObjectT_co

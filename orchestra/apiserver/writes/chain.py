@@ -32,12 +32,7 @@ from orchestra.apiserver.admission.reviewing import PreconditionsOutdated, Revie
 from orchestra.apiserver.defined_kinds import DefinedKinds
 from orchestra.apiserver.guarded_store import GuardedStore
 from orchestra.apiserver.options import WriteOptions
-from orchestra.apiserver.writes.commit import (
-    Committer,
-    WriteConflict,
-    Written,
-    is_pending,
-)
+from orchestra.apiserver.writes.commit import Committer, WriteConflict, Written, is_pending
 from orchestra.apiserver.writes.operations import CreateWrite, UpdateWrite, WriteRequest
 from orchestra.base.clock import Clock
 from orchestra.base.errors import (

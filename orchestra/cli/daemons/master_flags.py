@@ -19,13 +19,7 @@ from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE,
 from orchestra.features.backups.commands import backup_flags
 from orchestra.features.maintenance.commands import maintenance_flags
 from orchestra.features.node_autoscaler import commands as autoscaler_flags
-from orchestra.master.settings import (
-    HISTORY_SECONDS,
-    PROGRESS_SECONDS,
-    MasterSettings,
-    host_of,
-    is_wildcard,
-)
+from orchestra.master.settings import HISTORY_SECONDS, PROGRESS_SECONDS, MasterSettings, host_of, is_wildcard
 from orchestra.objects.names import dns_subdomain
 from orchestra.store.kv.etcd_access import EtcdAccess
 

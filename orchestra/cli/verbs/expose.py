@@ -27,14 +27,7 @@ from orchestra.cli.resources.from_flags import parse_key_values, parse_port_numb
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
 from orchestra.objects import intstr
-from orchestra.objects.kinds import (
-    DEPLOYMENT,
-    POD,
-    REPLICA_SET,
-    REPLICATION_CONTROLLER,
-    SERVICE,
-    kind_of,
-)
+from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE, kind_of
 from orchestra.pb import core
 
 if TYPE_CHECKING:

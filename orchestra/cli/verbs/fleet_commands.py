@@ -17,11 +17,7 @@ from orchestra.cli.install.questions import confirm
 from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries, renew_entries
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.fleet_setup import (
-    connect_to_fleet,
-    load_existing_fleet,
-    load_fleet,
-)
+from orchestra.cli.verbs.fleet_setup import connect_to_fleet, load_existing_fleet, load_fleet
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import credentials_of_context
 from orchestra.hosts.fleet import firewalls, removal, too_old

@@ -36,12 +36,7 @@ from orchestra.cli.resources.finding import (
 from orchestra.cli.session import Session
 from orchestra.client.waiting.unready import outcome_of, unready_reasons
 from orchestra.client.waiting.watches import wait_until_deleted, watch_object_until
-from orchestra.objects.kinds import (
-    JOB,
-    ApiObject,
-    Kind,
-    kind_of,
-)
+from orchestra.objects.kinds import JOB, ApiObject, Kind, kind_of
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.syntax.jsonpath import find as find_path
 from orchestra.objects.syntax.jsonpath import format_value, relaxed_path

@@ -8,17 +8,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError
 from orchestra.client.waiting.pulls import PullReporter
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.objects.kinds import (
-    ENDPOINT_SLICE,
-    JOB,
-    NODE,
-    POD,
-    SERVICE,
-    ApiObject,
-    Kind,
-    ObjectT,
-    kind_of,
-)
+from orchestra.objects.kinds import ENDPOINT_SLICE, JOB, NODE, POD, SERVICE, ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready

@@ -5,15 +5,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from orchestra.base.errors import OrchestraError
 from orchestra.client.selecting import pods_of
-from orchestra.objects.kinds import (
-    DEPLOYMENT,
-    EVENT,
-    JOB,
-    POD,
-    REPLICA_SET,
-    ApiObject,
-    kind_of,
-)
+from orchestra.objects.kinds import DEPLOYMENT, EVENT, JOB, POD, REPLICA_SET, ApiObject, kind_of
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads import jobs

@@ -53,10 +53,7 @@ from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.informers import Informer, Informers
-from orchestra.objects.nodes.declared_features import (
-    DECLARED_FEATURES,
-    features_to_start,
-)
+from orchestra.objects.nodes.declared_features import DECLARED_FEATURES, features_to_start
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.security.access.calls import CALLER

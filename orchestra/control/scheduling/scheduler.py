@@ -23,10 +23,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.home.tracker import Home
 from orchestra.control.scheduling.binding import Binder
 from orchestra.control.scheduling.cache import SchedulerCache
-from orchestra.control.scheduling.model.pod_states import (
-    affects_scheduling,
-    has_new_spec_or_labels,
-)
+from orchestra.control.scheduling.model.pod_states import affects_scheduling, has_new_spec_or_labels
 from orchestra.control.scheduling.model.work_budget import DecisionPaused
 from orchestra.control.scheduling.nearest_node import NearestNodeReporter
 from orchestra.control.scheduling.placement import Placer

@@ -31,12 +31,7 @@ from orchestra.hosts.services.layout import (
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.pods.readiness import deletion_warning
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
-from orchestra.objects.volumes.drbd_readiness import (
-    claim_text,
-    mirrored_volumes,
-    record_of,
-    volumes_at_risk,
-)
+from orchestra.objects.volumes.drbd_readiness import claim_text, mirrored_volumes, record_of, volumes_at_risk
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
 from orchestra.pb import storage
 

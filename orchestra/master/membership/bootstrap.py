@@ -10,11 +10,7 @@ from pathlib import Path
 from orchestra.aio import notify
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc import causes
-from orchestra.base.errors import (
-    ApiError,
-    OrchestraError,
-    Unauthorized,
-)
+from orchestra.base.errors import ApiError, OrchestraError, Unauthorized
 from orchestra.base.log import get_logger
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import raft_v1_pb2 as pb

@@ -11,14 +11,7 @@ from functools import cache, cached_property
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
-from orchestra.objects.kinds import (
-    EVENT,
-    HORIZONTAL_POD_AUTOSCALER,
-    KINDS,
-    ApiObject,
-    Kind,
-    ObjectT,
-)
+from orchestra.objects.kinds import EVENT, HORIZONTAL_POD_AUTOSCALER, KINDS, ApiObject, Kind, ObjectT
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

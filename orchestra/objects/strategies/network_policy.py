@@ -14,11 +14,7 @@ from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.printers.network_policies import describe_spec
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.addresses import cidr_field_problem, cidr_warnings
-from orchestra.objects.validation.field_checks import (
-    check_not_empty,
-    check_supported,
-    with_paths,
-)
+from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
 from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import FieldErrors

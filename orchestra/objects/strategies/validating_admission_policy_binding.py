@@ -2,11 +2,7 @@
 
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies import admission_policies
-from orchestra.objects.validation.field_checks import (
-    check_not_empty,
-    check_supported,
-    with_paths,
-)
+from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import admissionregistration as admission
 

@@ -18,13 +18,7 @@ from typing import Final, NamedTuple, Self
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink, rtnetlink
 from orchestra.linux.ip import Ip, IpNetwork
-from orchestra.linux.rtnetlink import (
-    ADDRESS_CHANGES,
-    LINK_CHANGES,
-    ROUTE_CHANGES,
-    Link,
-    is_about_virtual_ip,
-)
+from orchestra.linux.rtnetlink import ADDRESS_CHANGES, LINK_CHANGES, ROUTE_CHANGES, Link, is_about_virtual_ip
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.features.load_balancers.blocks import addresses_in, difference

@@ -22,12 +22,7 @@ from orchestra.base.addresses import host_port
 from orchestra.linux.ip import Ip
 from orchestra.objects.network import vpn
 from orchestra_agent.features.vpn.destinations import Destination
-from orchestra_agent.network.addressing.layout import (
-    DNS_PORT,
-    POD_DEVICE_PREFIX,
-    FamilyRanges,
-    KernelNames,
-)
+from orchestra_agent.network.addressing.layout import DNS_PORT, POD_DEVICE_PREFIX, FamilyRanges, KernelNames
 from orchestra_agent.network.netfilter.base_rules import WITH_PORTS, family_keyword
 
 # This chain always has rules, unless another program has flushed the table.

@@ -42,13 +42,7 @@ from orchestra_agent.pod_model.lifecycle.instructions import (
     StopProbes,
 )
 from orchestra_agent.pod_model.lifecycle.plans import DOCKER_BACKOFF, BackoffPlan, ProbeType
-from orchestra_agent.pod_model.lifecycle.states import (
-    ContainerState,
-    Phase,
-    PodState,
-    Stage,
-    Termination,
-)
+from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, PodState, Stage, Termination
 
 # The exit code of a container whose program could not be executed, as in Kubernetes.
 START_ERROR_CODE = 128

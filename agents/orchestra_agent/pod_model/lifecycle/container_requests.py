@@ -7,12 +7,7 @@ with its last exit, so the pod does not finish and keeps its sandbox and files.
 from orchestra.objects.pods.phases import PAUSED, STOPPED, STOPPED_REASON
 from orchestra_agent.pod_model.lifecycle.container_machine import ContainerMachine
 from orchestra_agent.pod_model.lifecycle.events import FreezerChanged, Moment, StatesRequested
-from orchestra_agent.pod_model.lifecycle.instructions import (
-    Instruction,
-    ReportStatus,
-    SetFrozen,
-    StopProbes,
-)
+from orchestra_agent.pod_model.lifecycle.instructions import Instruction, ReportStatus, SetFrozen, StopProbes
 from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, PodState
 
 

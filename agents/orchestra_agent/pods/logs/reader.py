@@ -15,13 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from orchestra_agent.node.folder_watch import FolderWatch
-from orchestra_agent.pods.logs.files import (
-    CHUNK_BYTES,
-    LogFailure,
-    end_of_records,
-    open_files,
-    start_of_tail,
-)
+from orchestra_agent.pods.logs.files import CHUNK_BYTES, LogFailure, end_of_records, open_files, start_of_tail
 from orchestra_agent.pods.logs.records import TIMESTAMP_BYTES, Renderer
 
 # The limits of a termination message that is taken from a log. Source: Kubernetes, FallbackToLogsOnError.

@@ -7,13 +7,7 @@ window. It also counts the buffered bytes (`stream.reader_bytes`) against the se
 from collections import deque
 from typing import Final
 
-from orchestra.aio.http2.grpc.messages import (
-    PREFIX,
-    PREFIX_BYTES,
-    BadMessage,
-    decompressed,
-    too_large,
-)
+from orchestra.aio.http2.grpc.messages import PREFIX, PREFIX_BYTES, BadMessage, decompressed, too_large
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.sending import Sender
 from orchestra.aio.http2.stream import Http2Stream

@@ -33,12 +33,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, Kind, ObjectT
 from orchestra.objects.names import dns_subdomain
-from orchestra.objects.pods.service_accounts import (
-    DEFAULT,
-    TOKEN_SECONDS,
-    account_of,
-    wants_token,
-)
+from orchestra.objects.pods.service_accounts import DEFAULT, TOKEN_SECONDS, account_of, wants_token
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import authentication
 from orchestra.pb import identity_v1_pb2 as pb

@@ -12,11 +12,7 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.long_work import compute_in_thread
 from orchestra.apiserver.admission.attributes import Attributes
 from orchestra.apiserver.admission.contract import CREATE, DELETE, UPDATE, Plugin, Reinvocation, Request
-from orchestra.apiserver.admission.policy.bindings import (
-    ParameterSource,
-    bound_policies,
-    mutating_policies,
-)
+from orchestra.apiserver.admission.policy.bindings import ParameterSource, bound_policies, mutating_policies
 from orchestra.apiserver.admission.reviewing import Reviewer
 from orchestra.objects.kinds import (
     MUTATING_ADMISSION_POLICY,

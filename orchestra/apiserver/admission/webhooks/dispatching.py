@@ -13,11 +13,7 @@ from orchestra.apiserver.admission.attributes import Attributes, Json, internal_
 from orchestra.apiserver.admission.contract import Reinvocation, run_in_thread_if_long
 from orchestra.apiserver.admission.matching import matching_resource
 from orchestra.apiserver.admission.reviewing import Reviewer
-from orchestra.apiserver.admission.webhooks.calling import (
-    WebhookCaller,
-    audit_key,
-    values_max,
-)
+from orchestra.apiserver.admission.webhooks.calling import WebhookCaller, audit_key, values_max
 from orchestra.apiserver.admission.webhooks.hooks import Hook, WebhookIndex
 from orchestra.apiserver.extension_client import ExtensionClient
 from orchestra.base.errors import ApiError, BadRequest, Invalid

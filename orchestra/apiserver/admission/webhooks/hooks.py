@@ -8,11 +8,7 @@ from orchestra.apiserver.admission.attributes import Attributes
 from orchestra.apiserver.admission.configurations import ConfigurationSnapshot
 from orchestra.apiserver.admission.matching import MatchRule, MatchSelectors
 from orchestra.apiserver.authors import NODES_GROUP
-from orchestra.objects.kinds import (
-    MUTATING_WEBHOOK_CONFIGURATION,
-    VALIDATING_WEBHOOK_CONFIGURATION,
-    Kind,
-)
+from orchestra.objects.kinds import MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION, Kind
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import WebhookConfigurationLike, WebhookLike

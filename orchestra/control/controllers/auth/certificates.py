@@ -21,12 +21,7 @@ from orchestra.control.controllers.framework.writes import OwnWrites, delete_opt
 from orchestra.informers import latest
 from orchestra.objects import aggregation
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import (
-    CERTIFICATE_SIGNING_REQUEST,
-    CONFIG_MAP,
-    NAMESPACE,
-    ApiObject,
-)
+from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NAMESPACE, ApiObject
 from orchestra.objects.pods.token_volume import ROOT_CA
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta

@@ -17,11 +17,7 @@ from orchestra.control.controllers.framework.contract import (
     earliest_requeue,
     requeue_at,
 )
-from orchestra.control.controllers.framework.writes import (
-    OwnWrites,
-    run_in_batches,
-    unless_gone,
-)
+from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches, unless_gone
 from orchestra.control.controllers.node.health import NodeHealth
 from orchestra.control.controllers.node.plans.lifecycle import (
     AgentState,

@@ -24,14 +24,7 @@ from orchestra.control.controllers.storage.plans.volumes import BinderStep, plan
 from orchestra.informers import latest
 from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects import volumes
-from orchestra.objects.kinds import (
-    NODE,
-    PERSISTENT_VOLUME,
-    PERSISTENT_VOLUME_CLAIM,
-    ApiObject,
-    Kind,
-    ObjectT,
-)
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, ApiObject, Kind, ObjectT
 from orchestra.objects.policies.budgets import disrupted_since_ns
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import links

@@ -38,14 +38,7 @@ from orchestra.control.controllers.workloads.plans.replica_sets import (
 )
 from orchestra.control.controllers.workloads.pod_control import PodChanges, PodControl
 from orchestra.informers import BY_CONTROLLER, Informer, controller_uids
-from orchestra.objects.kinds import (
-    DEPLOYMENT,
-    NODE,
-    POD,
-    REPLICA_SET,
-    REPLICATION_CONTROLLER,
-    Kind,
-)
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, REPLICATION_CONTROLLER, Kind
 from orchestra.objects.kinds.families import ReplicaSetLike
 from orchestra.objects.pods.labels import TOPOLOGY_LABELS, labels_of
 from orchestra.objects.temporary_replicas import is_silent_original

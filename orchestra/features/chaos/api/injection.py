@@ -7,11 +7,7 @@ from typing import Final
 
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.members import Members
-from orchestra.base.errors import (
-    AlreadyExists,
-    DeadlineExceeded,
-    PreconditionFailed,
-)
+from orchestra.base.errors import AlreadyExists, DeadlineExceeded, PreconditionFailed
 from orchestra.control.agents.hub import AgentHub
 from orchestra.features.chaos.api.daemons import Daemons, or_error
 from orchestra.features.chaos.api.holders import audit_request, hash_of

@@ -15,11 +15,7 @@ from orchestra.features.compose.commands import workloads
 from orchestra.features.compose.commands.data.foreign_claims import read_foreign_claims
 from orchestra.features.compose.commands.deploying import Update, UpdateOptions, independent_batches, prepare
 from orchestra.features.compose.commands.exec import variables_of, wants_terminal
-from orchestra.features.compose.commands.projects import (
-    progress_of,
-    read_with_selection,
-    with_dependencies,
-)
+from orchestra.features.compose.commands.projects import progress_of, read_with_selection, with_dependencies
 from orchestra.features.compose.commands.running.pod import run_one_off
 from orchestra.features.compose.commands.up import apply_with_progress, image_policy
 from orchestra.features.compose.conversion.converter import convert

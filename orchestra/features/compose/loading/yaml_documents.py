@@ -18,12 +18,7 @@ from orchestra.features.compose.loading.scalars import resolve_unquoted
 from orchestra.features.compose.project import KeyPath
 from orchestra.objects.syntax import invisible
 from orchestra.objects.syntax.tree import Budget, Document, Location, Scalar, TreeNode, Unreadable
-from orchestra.objects.syntax.yaml_reader import (
-    NON_STRING_TAGS,
-    STANDARD_TAG,
-    Dialect,
-    read_yaml,
-)
+from orchestra.objects.syntax.yaml_reader import NON_STRING_TAGS, STANDARD_TAG, Dialect, read_yaml
 
 _RESET = "!reset"
 _OVERRIDE = "!override"

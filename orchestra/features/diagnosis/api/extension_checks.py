@@ -13,12 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.admission.webhooks import advice, reviews
 from orchestra.apiserver.admission.webhooks.hooks import Hook, WebhookIndex
-from orchestra.apiserver.extension_client import (
-    FailureCause,
-    RemoteError,
-    failure_message,
-    webhook_server,
-)
+from orchestra.apiserver.extension_client import FailureCause, RemoteError, failure_message, webhook_server
 from orchestra.control.controllers.node import webhook_pods
 from orchestra.objects.kinds import API_SERVICE, POD
 from orchestra.objects.kinds.resources import Resource

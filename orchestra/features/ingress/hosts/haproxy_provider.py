@@ -16,11 +16,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.host_programs import HAPROXY_LINK
 from orchestra.base.system.portability import cpu_architecture
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.features.ingress.model.haproxy_program import (
-    NoHAProxy,
-    download_folder,
-    find_haproxy,
-)
+from orchestra.features.ingress.model.haproxy_program import NoHAProxy, download_folder, find_haproxy
 from orchestra.images.workspace import open_workspace
 from orchestra.objects.kinds import EVENT, POD
 from orchestra.objects.traffic.peers import PROXY_LABELS

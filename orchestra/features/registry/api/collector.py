@@ -23,15 +23,7 @@ from orchestra.features.registry.api.records import (
     parts_of,
     unwritten_since,
 )
-from orchestra.images.records import (
-    MANIFESTS,
-    PREFIX,
-    REMOVALS_KEY,
-    TAGS,
-    ImageRecord,
-    key_of,
-    record_of,
-)
+from orchestra.images.records import MANIFESTS, PREFIX, REMOVALS_KEY, TAGS, ImageRecord, key_of, record_of
 from orchestra.objects.kinds import REGISTRY as OBJECT_KEY_PREFIX
 from orchestra.store.mvcc.model import DeleteRange, Op, Put
 

@@ -21,13 +21,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from orchestra.base.base64url import decode_base64url
-from orchestra.base.errors import (
-    BadRequest,
-    NotSupported,
-    PreconditionFailed,
-    Unauthorized,
-    Unavailable,
-)
+from orchestra.base.errors import BadRequest, NotSupported, PreconditionFailed, Unauthorized, Unavailable
 from orchestra.features.sign_in.control import flows, steps
 from orchestra.features.sign_in.control.client import ClientRefused, GrantRefused, check_client
 from orchestra.features.sign_in.control.steps import Step

@@ -12,11 +12,7 @@ from orchestra.objects import cel
 from orchestra.objects.schemas.field_paths import resolve_field_path
 from orchestra.objects.schemas.nodes import CompiledValidationRule, SchemaNode
 from orchestra.objects.schemas.paths import property_path
-from orchestra.objects.schemas.programs import (
-    compiled_rules,
-    self_type,
-    steps_to_compile,
-)
+from orchestra.objects.schemas.programs import compiled_rules, self_type, steps_to_compile
 from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.field_checks import with_paths
 from orchestra.objects.validation.violations import FieldErrors

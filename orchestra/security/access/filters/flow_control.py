@@ -23,12 +23,7 @@ from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, FlowAccount
 from orchestra.aio.prometheus import Metrics
 from orchestra.base.excused_waits import excused_wait
 from orchestra.informers import Informer
-from orchestra.objects.kinds import (
-    FLOW_SCHEMA,
-    PRIORITY_LEVEL_CONFIGURATION,
-    ApiObject,
-    ObjectT,
-)
+from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION, ApiObject, ObjectT
 from orchestra.objects.policies.flow_defaults import (
     DEFAULT_FLOW_SCHEMAS,
     DEFAULT_PRIORITY_LEVELS,

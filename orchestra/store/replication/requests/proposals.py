@@ -22,10 +22,7 @@ from orchestra.store.mvcc.machine import CommandResult
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.errors import NotLeader, TooManyPending
 from orchestra.store.raft.model import RaftRole
-from orchestra.store.replication.entries import (
-    ENTRY_HEADER_BYTES,
-    pack_entry_header,
-)
+from orchestra.store.replication.entries import ENTRY_HEADER_BYTES, pack_entry_header
 from orchestra.store.replication.network.messages import PeerMessage, Propose, ProposeRefused
 
 # The limits on the number and the total size of the proposals in one member's `ProposalQueue`.

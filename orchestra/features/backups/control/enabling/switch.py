@@ -6,13 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from orchestra.base.errors import (
-    ApiError,
-    BadRequest,
-    OrchestraError,
-    PreconditionFailed,
-    UsageError,
-)
+from orchestra.base.errors import ApiError, BadRequest, OrchestraError, PreconditionFailed, UsageError
 from orchestra.base.log import get_logger
 from orchestra.features.backups.control import progress, validation
 from orchestra.features.backups.control.enabling import record

@@ -12,11 +12,7 @@ from typing import Self, cast
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
 from orchestra.client import Client
 from orchestra.client.waiting.missing_data import release_folders
-from orchestra.control.controllers.storage.plans.data_placement import (
-    NodeData,
-    is_public,
-    new_nodes,
-)
+from orchestra.control.controllers.storage.plans.data_placement import NodeData, is_public, new_nodes
 from orchestra.features.backups.control import folder_plan
 from orchestra.features.backups.control.folder_plan import FolderPlan, Move
 from orchestra.features.backups.control.namespace_copy import pod_spec_of
@@ -25,11 +21,7 @@ from orchestra.features.backups.control.restoring.objects import restore_manager
 from orchestra.features.backups.control.restoring.request import Restore
 from orchestra.features.backups.control.restoring.sources import SavedSources
 from orchestra.features.backups.control.stored_objects import SavedObject, StoredObjects
-from orchestra.features.backups.model.inventory import (
-    INVENTORY_KINDS,
-    WORKLOAD_KINDS,
-    data_sources,
-)
+from orchestra.features.backups.model.inventory import INVENTORY_KINDS, WORKLOAD_KINDS, data_sources
 from orchestra.features.volume_copies.tasks.volume_tasks import ClaimedVolume
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (

@@ -6,12 +6,7 @@ from typing import Final
 
 from orchestra.apiserver.guarded_store import GuardedStore
 from orchestra.base.errors import Forbidden
-from orchestra.features.compose.api.deployers import (
-    catch_up,
-    current_users,
-    signing_key,
-    verified_deployers,
-)
+from orchestra.features.compose.api.deployers import catch_up, current_users, signing_key, verified_deployers
 from orchestra.informers import Informers
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.isolation import DEPLOYERS, DOCKER_SOCKET

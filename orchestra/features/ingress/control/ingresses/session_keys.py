@@ -16,12 +16,7 @@ from orchestra.features.ingress.control.context import Edge
 from orchestra.features.sign_in.model.dashboard import DASHBOARD_KEY, dashboard_url
 from orchestra.informers import latest
 from orchestra.objects.kinds import INGRESS, ApiObject
-from orchestra.objects.network.session_keys import (
-    KEY_BYTES,
-    SESSION_KEYS_KEY,
-    SessionKeys,
-    read_session_keys,
-)
+from orchestra.objects.network.session_keys import KEY_BYTES, SESSION_KEYS_KEY, SessionKeys, read_session_keys
 from orchestra.pb import core, meta
 
 # While the dashboard is published, the reconciler polls, because no object changes with the provider.

@@ -12,13 +12,7 @@ from orchestra.features.ingress.model.annotations.settings import IngressSetting
 from orchestra.features.sign_in.model.dashboard import URL_ANNOTATION, dashboard_url, is_dashboard
 from orchestra.objects.kinds import CONFIG_MAP, SECRET
 from orchestra.objects.network.session_keys import SESSION_KEYS_KEY, read_session_keys
-from orchestra.objects.network.sign_in import (
-    SIGN_IN,
-    CannotProtect,
-    add_keys,
-    asks_for_sign_in,
-    read_sign_in,
-)
+from orchestra.objects.network.sign_in import SIGN_IN, CannotProtect, add_keys, asks_for_sign_in, read_sign_in
 from orchestra.objects.pods.token_volume import ROOT_CA
 from orchestra.pb import routes_v1_pb2 as routes
 

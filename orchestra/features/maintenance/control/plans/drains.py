@@ -15,11 +15,7 @@ from typing import Final
 from orchestra.base.errors import BadRequest
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.features.maintenance.control.plans import mobility
-from orchestra.features.maintenance.control.plans.model import (
-    ClusterObserved,
-    controller_uid,
-    lasting_claims,
-)
+from orchestra.features.maintenance.control.plans.model import ClusterObserved, controller_uid, lasting_claims
 from orchestra.features.volume_copies.control.plans import replicas
 from orchestra.features.volume_copies.control.plans.model import VolumeObserved
 from orchestra.objects import volumes

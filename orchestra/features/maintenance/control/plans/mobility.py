@@ -5,11 +5,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from orchestra.base.errors import BadRequest
 from orchestra.features.drbd.control import placement
-from orchestra.features.maintenance.control.plans.model import (
-    ClusterObserved,
-    controller_uid,
-    lasting_claims,
-)
+from orchestra.features.maintenance.control.plans.model import ClusterObserved, controller_uid, lasting_claims
 from orchestra.features.volume_copies.control.plans import handovers
 from orchestra.features.volume_copies.control.plans.model import VolumeObserved
 from orchestra.objects import volumes

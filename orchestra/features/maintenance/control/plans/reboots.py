@@ -21,11 +21,7 @@ from typing import Final
 
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.features.maintenance.control.plans import drains, mobility
-from orchestra.features.maintenance.control.plans.model import (
-    ClusterObserved,
-    controller_uid,
-    lasting_claims,
-)
+from orchestra.features.maintenance.control.plans.model import ClusterObserved, controller_uid, lasting_claims
 from orchestra.objects.kinds import name_of
 from orchestra.objects.nodes import reboots as stages
 from orchestra.objects.nodes.reboot_conditions import needs_reboot, reboot_failure, why_cannot_reboot

@@ -29,13 +29,7 @@ from orchestra.objects.pods.fencing import needs_lease
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, Cleanup, Copies, Task
-from orchestra.objects.volumes.drbd import (
-    MIRROR_FOLDER,
-    MIRRORED_DATA_FOLDER,
-    SIZE_MAX,
-    Mirror,
-    read_mirror,
-)
+from orchestra.objects.volumes.drbd import MIRROR_FOLDER, MIRRORED_DATA_FOLDER, SIZE_MAX, Mirror, read_mirror
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 # The data may take this share of the claim's size. ext4 needs up to about 10% of a small volume for itself.

@@ -23,11 +23,7 @@ from typing import Final, NamedTuple
 
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.features.ingress.haproxy import paths
-from orchestra_agent.features.ingress.haproxy.backends import (
-    NOT_FOUND,
-    RELEASED,
-    RELEASED_STREAMS,
-)
+from orchestra_agent.features.ingress.haproxy.backends import NOT_FOUND, RELEASED, RELEASED_STREAMS
 from orchestra_agent.features.ingress.haproxy.exposure import IS_FORBIDDEN, IS_FORBIDDEN_RELAY
 from orchestra_agent.features.ingress.haproxy.frontends import dispatcher, forwarded, handover, spool, vpn
 from orchestra_agent.features.ingress.haproxy.frontends.request_syntax import (

@@ -29,12 +29,7 @@ from orchestra_agent.features.ingress.haproxy.escaping import (
     quote_for_message,
 )
 from orchestra_agent.features.ingress.haproxy.paths import NORMALIZING_CONVERTERS
-from orchestra_agent.features.ingress.haproxy.scripts.steps import (
-    Guard,
-    StepCompiler,
-    changes_target,
-    is_set,
-)
+from orchestra_agent.features.ingress.haproxy.scripts.steps import Guard, StepCompiler, changes_target, is_set
 from orchestra_agent.features.ingress.haproxy.scripts.values import (
     ENCODE_PATH,
     TARGET,

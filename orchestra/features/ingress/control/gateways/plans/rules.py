@@ -18,20 +18,11 @@ from orchestra.features.ingress.control.gateways.plans.inputs import (
 from orchestra.features.ingress.control.gateways.plans.patterns import INSTRUCTIONS_MAX
 from orchestra.features.ingress.control.gateways.plans.rule_settings import UnsupportedRule
 from orchestra.features.ingress.control.gateways.plans.tls_policies import BackendSecurity
-from orchestra.features.ingress.control.route_table import (
-    BYTES_PER_HOSTNAME_MAX,
-    RankedRule,
-    rank_rule,
-)
+from orchestra.features.ingress.control.route_table import BYTES_PER_HOSTNAME_MAX, RankedRule, rank_rule
 from orchestra.features.ingress.model.annotations.access_logs import ACCESS_LOG_ANNOTATION
 from orchestra.features.ingress.model.path_patterns import literal_prefix, pattern_for_prefix
 from orchestra.objects.cel.patterns import PatternError, compile_pattern
-from orchestra.objects.network.sign_in import (
-    CannotProtect,
-    add_keys,
-    asks_for_sign_in,
-    read_sign_in,
-)
+from orchestra.objects.network.sign_in import CannotProtect, add_keys, asks_for_sign_in, read_sign_in
 from orchestra.pb import routes_v1_pb2 as routes
 
 _PATH_TYPES: Final = {
