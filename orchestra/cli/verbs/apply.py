@@ -33,7 +33,7 @@ _ApplyProject = Callable[[Session, ComposeFileGiven], Awaitable[int]]
 
 # The flags that have no meaning for a Helm chart, which helm applies by itself.
 _FLAGS_FOR_MANIFESTS = {"selector", "output", "prune", "server-side", "force-conflicts", "field-manager"}
-FLAGS: Final = (
+_PRUNE_FLAGS: Final = (
     Flag("prune", "Delete applied objects that match -l or --all and are in no manifest.", type="bool"),
     Flag("all", "With --prune: prune objects regardless of their labels.", type="bool"),
     Flag(
@@ -174,7 +174,7 @@ def command(apply_project: _ApplyProject = refuse_project) -> Command:
                 default=True,
             ),
             VALIDATE,
-            *FLAGS,
+            *_PRUNE_FLAGS,
         ),
         """
         # A file, a folder, or standard input

@@ -186,7 +186,7 @@ def command(
                 "[HOST...] [options] -- COMMAND",
                 (*_COMMON_FLAGS, Flag("sudo", "Run the command as root.", type="bool")),
                 "orchestra fleet run --sudo -- apt-get update",
-                run,
+                _run_on_hosts,
                 takes_command=True,
                 names_fleet=True,
             ),
@@ -200,7 +200,7 @@ def _standard_input(fd: int) -> SharedInput:
     return SharedInput(read_input(fd))
 
 
-async def run(session: Session) -> int:
+async def _run_on_hosts(session: Session) -> int:
     """Runs a command on hosts, and prints each host's output as one block."""
     words = session.trailing_arguments
     if not words:

@@ -171,7 +171,9 @@ async def _find_sources(session: Session) -> list[_LogSource]:
     sources: list[_LogSource] = []
     for pod in pods:
         if isinstance(pod, DeletedPod):
-            sources += (_LogSource(pod.name, name, pod) for name in introduce(session, pod, container))
+            sources += (
+                _LogSource(pod.name, name, pod) for name in _introduce_deleted(session, pod, container)
+            )
         else:
             sources += (
                 _LogSource(pod.metadata.name, name) for name in _choose_containers(session, pod, container)
@@ -400,7 +402,7 @@ async def _print_deleted(session: Session) -> None:
         session.warn(f"No logs of deleted pods are kept in the namespace {session.namespace}.")
 
 
-def introduce(session: Session, pod: logs.DeletedPod, container: str) -> list[str]:
+def _introduce_deleted(session: Session, pod: logs.DeletedPod, container: str) -> list[str]:
     """Says on standard error what is left of a pod, and returns the containers whose logs to print."""
     ending = f"{outcome_of(pod)}: {pod.message}" if pod.message else outcome_of(pod)
     session.warn(printable(f"pod/{pod.name} was deleted {_age(session, pod)} ago ({ending})."))

@@ -49,7 +49,7 @@ _CHECK_SECONDS: Final = 5.0
 _PAUSE_FACTOR: Final = 2
 _PAUSE_SECONDS_MAX: Final = 2.0
 # This chain always has rules, unless another program has flushed the table.
-CHAIN: Final = "to_gateway"
+RELAY_CHAIN: Final = "to_gateway"
 
 
 def decode_config(encoded: bytes) -> pb.GatewayConfig:
@@ -289,7 +289,7 @@ class VpnGateway(Actor):
 
     async def _relay(self, gateway: str, layout: NetworkLayout) -> None:
         wanted = relay_table(layout, map(ip_network, self._network.topology.node(gateway).pod_cidrs))
-        exists = await in_thread(nftables.has_rules, 0, self._names.vpn_table, CHAIN)
+        exists = await in_thread(nftables.has_rules, 0, self._names.vpn_table, RELAY_CHAIN)
         if not exists or wanted != self._relay_table:
             await self._stop()
             await in_thread(nftables.commit, [wanted])
@@ -387,7 +387,7 @@ def relay_table(layout: NetworkLayout, gateway_cidrs: Iterable[IpNetwork]) -> st
             leaving.append(f"{ip} daddr {target} udp dport {VPN_PORT} snat {ip} to {family.gateway}")
     return f"""table inet {layout.names.vpn_table} {{
     # Both come before the NAT of Services (-100 and 100).
-    chain {CHAIN} {{
+    chain {RELAY_CHAIN} {{
         type nat hook prerouting priority -110;
         udp dport {VPN_PORT} fib daddr type local jump redirected
     }}
