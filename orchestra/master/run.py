@@ -34,7 +34,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.backups.setup import MasterBackups
-from orchestra.features.compose.control.setup import add_docker_socket, record_deployers
+from orchestra.features.compose.setup import add_docker_socket, record_deployers
 from orchestra.features.diagnosis.control.history.changes import ChangeRecorder
 from orchestra.features.registry.api.disk import FOLDER
 from orchestra.features.registry.api.service import RegistryService

@@ -16,9 +16,9 @@ from orchestra.linux.ip import Ip
 from orchestra.objects.network.dns_service import DNS_SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.addressing.layout import NetworkLayout
+from orchestra_agent.network.dns.proxy_link import ProxyLink
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter.kernel_services import DNS_SERVER, KernelServices
-from orchestra_agent.network.proxy_link import ProxyLink
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, dns_frontends
 from orchestra_agent.runtime.local import LocalRuntime

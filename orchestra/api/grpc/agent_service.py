@@ -228,7 +228,7 @@ class AgentsService(LeaderService["AgentHub"]):
         self, hub: "AgentHub", request: agent.AddressHandover
     ) -> agent.AddressHandoverVerdict:
         """Tells a node whether a new pod may take over the addresses of the pod that it replaces."""
-        from orchestra.control.agents.requests.address_handover import hand_over
+        from orchestra.control.agents.address_handover import hand_over
 
         return agent.AddressHandoverVerdict(refusal=await hand_over(hub, request))
 

@@ -43,12 +43,10 @@ from orchestra.control.agents.health.lease_extension import LeaseExtension
 from orchestra.control.agents.health.leases import LeaseRenewer
 from orchestra.control.agents.health.long_leases import LongLeaseGrants
 from orchestra.control.agents.health.master_reachability import MasterReachability
-from orchestra.control.agents.health.site_health import SiteHealth
 from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.control.agents.inbox import Inbox, clamp_wait_seconds
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
 from orchestra.control.agents.nodes.registration_queue import RegistrationQueue
-from orchestra.control.agents.nodes.site_placement import SitePlacement
 from orchestra.control.agents.opening import SessionOpener, stopping_error
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.reports.pods import WRITES_AT_ONCE
@@ -57,6 +55,8 @@ from orchestra.control.agents.requests.usage import UsageQueries
 from orchestra.control.agents.restore_detection import restore_updates
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.control.agents.site_health import SiteHealth
+from orchestra.control.agents.site_placement import SitePlacement
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.long_leases import LongLeases
 from orchestra.control.controllers.framework.pod_loads import PodLoads

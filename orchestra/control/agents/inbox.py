@@ -22,10 +22,10 @@ from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.leases import LeaseRenewer
 from orchestra.control.agents.health.long_leases import LongLeaseGrants
-from orchestra.control.agents.nodes.site_placement import SitePlacement
 from orchestra.control.agents.reports.events import record_events
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.session import AgentSession
+from orchestra.control.agents.site_placement import SitePlacement
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.network.port_reports import ReportHandler
 from orchestra.control.controllers.network.service_use import ServiceUse

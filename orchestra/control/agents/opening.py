@@ -41,7 +41,6 @@ from orchestra.control.agents.nodes.registration import (
     write_node,
 )
 from orchestra.control.agents.nodes.registration_queue import RegistrationQueue, RegistrationSlot
-from orchestra.control.agents.nodes.site_placement import SitePlacement
 from orchestra.control.agents.reports.host_folders import FolderReportWriter
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.reports.node_clock import NodeClock
@@ -51,6 +50,7 @@ from orchestra.control.agents.reports.volumes import VolumeReportWriter
 from orchestra.control.agents.restore_detection import restore_updates
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.control.agents.site_placement import SitePlacement
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.informers import Informer, Informers
 from orchestra.objects.nodes.declared_features import DECLARED_FEATURES, features_to_start

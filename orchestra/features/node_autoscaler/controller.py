@@ -27,10 +27,10 @@ from orchestra.control.controllers.framework.contract import ControllerContext, 
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.control.scheduling.volume_constraints import PodClaims
 from orchestra.features.node_autoscaler import state
-from orchestra.features.node_autoscaler.model import ScalingInput, ScalingPlan
 from orchestra.features.node_autoscaler.plan import fill_plan
 from orchestra.features.node_autoscaler.provider import Provider
 from orchestra.features.node_autoscaler.shapes import SHAPE_LABEL, NodeShape, shape_name
+from orchestra.features.node_autoscaler.snapshot import ScalingInput, ScalingPlan
 from orchestra.features.node_autoscaler.state import (
     DRAINING,
     REMOVED,

@@ -5,9 +5,9 @@ It does no I/O.
 
 from collections.abc import Iterator
 
-from orchestra.features.node_autoscaler.model import ClusterModel, ScalingInput, ScalingPlan
 from orchestra.features.node_autoscaler.scale_down import ScaleDownPlanner
 from orchestra.features.node_autoscaler.scale_up import ScaleUpPlanner
+from orchestra.features.node_autoscaler.snapshot import ClusterModel, ScalingInput, ScalingPlan
 
 
 def fill_plan(cluster: ScalingInput, plan: ScalingPlan) -> Iterator[None]:

@@ -17,8 +17,8 @@ from orchestra.base.steps import Steps
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.scheduling.model.pod_shape import is_for_this_scheduler
 from orchestra.features.maintenance.control.plans.drains import choose_evictions
-from orchestra.features.node_autoscaler.model import ClusterModel, ScalingInput, ScalingPlan
 from orchestra.features.node_autoscaler.shapes import NodeShape, shape_name
+from orchestra.features.node_autoscaler.snapshot import ClusterModel, ScalingInput, ScalingPlan
 from orchestra.features.node_autoscaler.state import DRAINING, REMOVED, stage_of
 from orchestra.objects import volumes
 from orchestra.objects.kinds import name_of

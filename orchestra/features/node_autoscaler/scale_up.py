@@ -10,8 +10,8 @@ from typing import Final
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration
 from orchestra.control.scheduling.model.pod_shape import PodShape, is_for_this_scheduler
-from orchestra.features.node_autoscaler.model import ClusterModel, ScalingInput, ScalingPlan
 from orchestra.features.node_autoscaler.shapes import NodeShape
+from orchestra.features.node_autoscaler.snapshot import ClusterModel, ScalingInput, ScalingPlan
 from orchestra.features.node_autoscaler.state import DRAINING, is_usable, stage_of
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.resources import has_claims, pod_amounts

@@ -15,7 +15,7 @@ from orchestra.control.controllers.auth.certificates import Authority
 from orchestra.control.controllers.framework.runner import end_all_delays
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
-from orchestra.features.compose.control.setup import load_pod_feed
+from orchestra.features.compose.setup import load_pod_feed
 from orchestra.features.ingress.control.demand import EdgeDemand
 from orchestra.features.ingress.control.setup import start_edge
 from orchestra.features.mesh.control.assigner import assign_sites

@@ -10,7 +10,7 @@ from orchestra.base.clock import SystemClock
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.features.component_metrics.services import MetricsServices
-from orchestra.features.diagnosis.control.setup import MasterDiagnosis
+from orchestra.features.diagnosis.setup import MasterDiagnosis
 from orchestra.features.maintenance.control.setup import create_drainer, rebalancer, reboots_controller
 from orchestra.features.mesh.control.assigner import assigner_of
 from orchestra.features.sign_in.api.loader import provider_identity

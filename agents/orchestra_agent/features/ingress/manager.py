@@ -44,9 +44,9 @@ from orchestra_agent.features.ingress.protected_pods import may_lead_to_other_po
 from orchestra_agent.features.ingress.route_entries import RouteEntries
 from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.masters.session.outbox import AgentOutbox
+from orchestra_agent.network.dns.proxy_link import ServedByProxy
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.node_network import NodeNetwork
-from orchestra_agent.network.proxy_link import ServedByProxy
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 

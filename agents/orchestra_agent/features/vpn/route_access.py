@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from orchestra.features.ingress.model.route_scripts import only_redirects_to_https
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.proxy_link import HostKey, PermittedRoutes, ServicePort, Target
+from orchestra_agent.network.dns.proxy_link import HostKey, PermittedRoutes, ServicePort, Target
 from orchestra_agent.network.services.catalog import ServiceKey
 
 # The most pairs of a host and a backend, for all accesses together. It bounds the entries of the proxy's map.

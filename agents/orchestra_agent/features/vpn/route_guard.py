@@ -31,8 +31,7 @@ from orchestra_agent.features.vpn.route_access import (
     resolve_routes,
 )
 from orchestra_agent.features.vpn.table import ProxyPort
-from orchestra_agent.network.netfilter import conntrack
-from orchestra_agent.network.proxy_link import (
+from orchestra_agent.network.dns.proxy_link import (
     UNRESTRICTED,
     Ask,
     ProxyLink,
@@ -40,6 +39,7 @@ from orchestra_agent.network.proxy_link import (
     ServicePort,
     VpnRestrictions,
 )
+from orchestra_agent.network.netfilter import conntrack
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import parse_ip
 

@@ -16,8 +16,8 @@ from orchestra.linux.ip import Ip
 from orchestra.objects.network.private_hosts import is_private_host
 from orchestra.objects.network.sites import is_dns_name, is_private
 from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, Name, parse_name
+from orchestra_agent.network.dns.proxy_link import Ask, RouteName
 from orchestra_agent.network.exposure.clients import Clients
-from orchestra_agent.network.proxy_link import Ask, RouteName
 
 _TYPES: Final = (RdataType.A, RdataType.AAAA)
 

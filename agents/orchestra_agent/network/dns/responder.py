@@ -22,11 +22,11 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.dns import messages
 from orchestra_agent.network.dns.forwarder import DnsForwarder
 from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, DnsQuestion, Message, Name, Record
+from orchestra_agent.network.dns.proxy_link import ProxyLink, RouteName
 from orchestra_agent.network.dns.quota import Quota
 from orchestra_agent.network.dns.replies import Dependency, ReplyCache
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.zone import Zone, alias_record, answer_outside_zone
-from orchestra_agent.network.proxy_link import ProxyLink, RouteName
 from orchestra_agent.network.services.catalog import LocalComposePod, ServiceCatalog, ServiceKey
 
 if TYPE_CHECKING:

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.network.dns.proxy_link import ProxyLink
 from orchestra_agent.network.dns.replies import ReplyCache
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.tcp import TcpServer
 from orchestra_agent.network.dns.udp import UdpServer
-from orchestra_agent.network.proxy_link import ProxyLink
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 if TYPE_CHECKING:

@@ -366,7 +366,7 @@ async def _address_lines(deployed: DeployedProject, target: Target, labels: Coll
 async def _check_route(
     deployed: DeployedProject, ingress: networking.Ingress, route: exposing.IngressRoute, *, is_local: bool
 ) -> str:
-    from orchestra.features.ingress.commands.waiting import wait_for_route
+    from orchestra.features.ingress.waiting import wait_for_route
 
     name = ingress.metadata.labels[SERVICE_LABEL]
     route = route._replace(host=route.host.replace("*", "www"))

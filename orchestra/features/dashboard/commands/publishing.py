@@ -16,10 +16,10 @@ from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
 from orchestra.features.ingress.commands.expose_advice import advice_lines, problem_line
 from orchestra.features.ingress.commands.expose_host import parse_hosts_and_paths, with_routes
-from orchestra.features.ingress.commands.waiting import RouteCheck, wait_for_route
 from orchestra.features.ingress.model import https
 from orchestra.features.ingress.model.annotations.access_logs import ROUTE_KINDS
 from orchestra.features.ingress.model.exposing import IngressRoute, routes_of
+from orchestra.features.ingress.waiting import RouteCheck, wait_for_route
 from orchestra.features.sign_in.model.dashboard import (
     CALLBACK_PATH,
     DASHBOARD_KEY,

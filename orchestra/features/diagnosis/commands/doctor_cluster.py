@@ -36,9 +36,9 @@ from orchestra.features.diagnosis.model.volumes import (
     mirror_setup_findings,
     volume_findings,
 )
-from orchestra.features.ingress.commands.waiting import why_unreached
 from orchestra.features.ingress.hosts.checks import proxy_findings, unreachable_port_findings
 from orchestra.features.ingress.model.exposing import addresses_of, port_of
+from orchestra.features.ingress.waiting import why_unreached
 from orchestra.features.mesh.model.findings import doctor_findings
 from orchestra.features.mesh.model.status import MemberData, mesh_data
 from orchestra.hosts.doctor import edge

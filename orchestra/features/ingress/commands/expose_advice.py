@@ -9,15 +9,15 @@ from ipaddress import ip_address
 
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.cli.session import Session
-from orchestra.features.ingress.commands.waiting import (
+from orchestra.features.ingress.model import https
+from orchestra.features.ingress.model.exposing import IngressRoute, failed_certificate, issuer_of, port_of
+from orchestra.features.ingress.waiting import (
     NO_ANSWER,
     NO_CERTIFICATE,
     NO_CONTROLLER,
     RouteCheck,
     wait_for_route,
 )
-from orchestra.features.ingress.model import https
-from orchestra.features.ingress.model.exposing import IngressRoute, failed_certificate, issuer_of, port_of
 from orchestra.objects.kinds import INGRESS
 from orchestra.objects.network.ingress_classes import class_of
 from orchestra.objects.network.private_hosts import is_in_domain

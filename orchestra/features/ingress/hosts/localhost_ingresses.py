@@ -156,7 +156,7 @@ class LocalhostIngresses:
 
     async def _test_route(self, ingress: networking.Ingress, route: IngressRoute) -> str:
         """Requests a route. Returns a line for the user, or "" if it has deleted the route's Ingress."""
-        from orchestra.features.ingress.commands.waiting import wait_for_route
+        from orchestra.features.ingress.waiting import wait_for_route
 
         try:
             # Use HTTPS only if HTTP redirects to it. The route's certificate may never be issued, because a

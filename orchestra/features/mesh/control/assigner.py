@@ -19,8 +19,8 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.nodes.registration import WriteSite, no_site
-from orchestra.control.agents.nodes.site_placement import SitePlacement
 from orchestra.control.agents.session import AgentSession
+from orchestra.control.agents.site_placement import SitePlacement
 from orchestra.features.mesh.control import placement
 from orchestra.features.mesh.control.placement import Location
 from orchestra.features.mesh.control.topology import Topology

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from orchestra.base.errors import BadRequest
-from orchestra.control.agents.requests.address_handover import hand_over
+from orchestra.control.agents.address_handover import hand_over
 from orchestra.features.compose.networks.pods import NETWORK_LABEL_PREFIX
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS

@@ -12,7 +12,6 @@ from orchestra.features.ingress.commands.expose_host import (
     parse_hosts_and_paths,
     with_routes,
 )
-from orchestra.features.ingress.commands.waiting import NO_ANSWER, NO_CERTIFICATE, RouteCheck
 from orchestra.features.ingress.hosts.localhost_ingresses import local_ingresses, shown_routes
 from orchestra.features.ingress.model.exposing import IngressRoute, port_of, routes_of, tls_secret_name
 from orchestra.features.ingress.model.host_arguments import host_and_path
@@ -22,6 +21,7 @@ from orchestra.features.ingress.model.https import (
     CertificateStatus,
     encode_certificate_statuses,
 )
+from orchestra.features.ingress.waiting import NO_ANSWER, NO_CERTIFICATE, RouteCheck
 from orchestra.objects import names
 from orchestra.objects.codec import to_json
 from orchestra.pb import core, networking

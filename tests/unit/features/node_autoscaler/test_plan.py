@@ -7,7 +7,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from orchestra.control.home.applications import Standing
-from orchestra.features.node_autoscaler.model import ScalingInput, ScalingPlan
 from orchestra.features.node_autoscaler.plan import fill_plan
 from orchestra.features.node_autoscaler.scale_down import (
     CANDIDATES_MAX,
@@ -16,6 +15,7 @@ from orchestra.features.node_autoscaler.scale_down import (
     SCALE_DOWN_DISABLED,
 )
 from orchestra.features.node_autoscaler.shapes import SHAPE_LABEL, NodeShape
+from orchestra.features.node_autoscaler.snapshot import ScalingInput, ScalingPlan
 from orchestra.features.node_autoscaler.state import DRAINING, REMOVED, REMOVING, ShapeRecord, set_stage
 from orchestra.objects import volumes
 from orchestra.pb import apps, core, meta, policy, storage

@@ -11,7 +11,7 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra_agent.features.ingress.route_entries import RouteEntries
 from orchestra_agent.features.vpn.route_guard import RouteGuard, RoutePolicy
-from orchestra_agent.network.proxy_link import ProxyLink, RouteName, ServedByProxy
+from orchestra_agent.network.dns.proxy_link import ProxyLink, RouteName, ServedByProxy
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from tests.unit.features.vpn.test_route_access import GATEWAY, host, rule
 

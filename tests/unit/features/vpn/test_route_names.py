@@ -10,8 +10,8 @@ from dns.rdatatype import RdataType
 
 from orchestra_agent.features.vpn.route_names import leads_to_proxy
 from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, Record, absolute, parse_name
+from orchestra_agent.network.dns.proxy_link import RouteName
 from orchestra_agent.network.exposure.clients import Clients
-from orchestra_agent.network.proxy_link import RouteName
 
 NODE = "198.51.100.1"
 RECORDS = {

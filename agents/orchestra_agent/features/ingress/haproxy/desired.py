@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.network.dns.proxy_link import VpnRestrictions
 from orchestra_agent.network.exposure.clients import Clients
 from orchestra_agent.network.exposure.state import ExposureView
-from orchestra_agent.network.proxy_link import VpnRestrictions
 
 # (the front's name, the host name, whether a `*` in the host name matches only one DNS label)
 HostKey = tuple[str, str, bool]

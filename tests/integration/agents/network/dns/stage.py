@@ -14,10 +14,10 @@ import dns.rcode
 import dns.rrset
 import uvloop
 
+from orchestra_agent.network.dns.proxy_link import ProxyLink
 from orchestra_agent.network.dns.server import DnsServer
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.tcp import framed, read_framed
-from orchestra_agent.network.proxy_link import ProxyLink
 from tests.unit.agents.network.dns.samples import NETWORK, OWN, reply_with, shop
 
 FIRST, SECOND = "127.0.9.2", "127.0.9.3"

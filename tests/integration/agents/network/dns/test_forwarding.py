@@ -9,7 +9,7 @@ import pytest
 from orchestra_agent.features.vpn.route_names import leads_to_proxy
 from orchestra_agent.network.dns.cache import CACHE_BYTES_MAX, AnswerCache
 from orchestra_agent.network.dns.messages import DnsQuestion, decode
-from orchestra_agent.network.proxy_link import RouteName
+from orchestra_agent.network.dns.proxy_link import RouteName
 from tests.integration.agents.network.dns.stage import FIRST, SECOND, bound, query_for, short, staged
 from tests.unit.agents.network.dns.samples import OWN, WEB, reply_with
 from tests.waiting import until

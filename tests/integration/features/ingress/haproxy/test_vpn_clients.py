@@ -6,7 +6,7 @@ import contextlib
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.features.ingress.haproxy.desired import FrontListener, host_key
 from orchestra_agent.features.vpn.route_access import Grant, RouteIndex, resolve_routes
-from orchestra_agent.network.proxy_link import UNRESTRICTED, VpnRestrictions
+from orchestra_agent.network.dns.proxy_link import UNRESTRICTED, VpnRestrictions
 from tests.integration.features.ingress.haproxy.rig import PLAIN, SECURE, Connection, backend, host, pem, rule
 from tests.integration.features.ingress.haproxy.tls_peers import ask, server
 from tests.unit.features.ingress.control.authorities import Identity

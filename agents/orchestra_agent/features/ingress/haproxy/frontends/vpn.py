@@ -26,7 +26,7 @@ from orchestra_agent.features.ingress.haproxy.hosts import (
 from orchestra_agent.features.ingress.haproxy.request_log.labels import LABEL
 from orchestra_agent.features.ingress.haproxy.spec import front_id
 from orchestra_agent.features.ingress.haproxy.subrequests import LOCAL_BIND
-from orchestra_agent.network.proxy_link import UNRESTRICTED, VpnRestrictions
+from orchestra_agent.network.dns.proxy_link import UNRESTRICTED, VpnRestrictions
 
 _CLIENT_MARK: Final = "/v"
 _IS_RESTRICTED: Final = f"{{ var(txn.vpn_access) -m found }} !{{ var(txn.vpn_access) -m str {UNRESTRICTED} }}"
