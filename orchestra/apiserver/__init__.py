@@ -1,15 +1,7 @@
 """Typed Kubernetes objects on top of the key-value store, with the semantics of kube-apiserver's storage.
 
-Start with `ObjectStore` in `store.py`. The package is layered: each row below imports only the rows under it.
-
-    store.py               ObjectStore: get, list and watch. It inherits its write methods from verbs/.
-    verbs/                 create, update, patch, apply, delete, evict and bind
-    custom/                versions and conversion of custom resources
-    writes/                the steps of every write, from defaulting to the transaction
-    defined_kinds.py       watches the CustomResourceDefinitions
-    admission/, watches/   admission plugins, webhooks and policies; watches and the watch cache
-    allocators/, lists/    cluster IPs and node ports; selectors and pagination
-    the other modules      write options, who makes a write, the stored encoding, key-value store access
+Start with `ObjectStore` in `store.py`. It inherits its write methods from `verbs`, and each of those runs the
+steps in `writes`.
 """
 
 from orchestra.apiserver.lists.lister import EncodedPage, ObjectPage

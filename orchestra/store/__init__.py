@@ -1,14 +1,5 @@
-"""The cluster's data, from the Raft log on disk up to typed Kubernetes objects.
+"""The cluster's key-value data: an etcd-like `Store`, which Raft replicates among the masters.
 
-From the top layer to the bottom:
-
-    informer/, events    watch-driven caches of objects, and the recorder of Kubernetes Events
-    objects/             Kubernetes' API semantics, as transactions on a `Store`
-    replication/         a `Store` that Raft replicates among the masters
-    kv/                  `Store`, an etcd-like key-value interface, and its implementations
-    persistence/         the write-ahead log and the snapshot files
-    raft/, mvcc/         consensus and the multi-version key-value state machine, both without I/O
-
-Defaults, validation and other rules that need no store are in `orchestra.objects`. This file imports nothing,
-because agents import `persistence` and must not load the other packages.
+Start at `kv/contract.py` for the interface, and at `replication/member.py` for the embedded implementation.
+This file imports nothing, because agents import `persistence` and must not load the other packages.
 """

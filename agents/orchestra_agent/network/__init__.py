@@ -1,4 +1,4 @@
-"""All networking of a node: the pod network, Services, NetworkPolicies, DNS and the proxy for Ingresses.
+"""All networking of a node: the pod network, Services, NetworkPolicies and DNS.
 
 Start reading at `node_network.py`. It decides whether the node gets a pod network, in which pods have
 addresses of their own, and coordinates the other parts.

@@ -1,5 +1,4 @@
-"""Downloads HAProxy from Debian's package archive, for machines that lack it.
+"""Downloads programs from Debian's package archive, for machines that lack them.
 
-It needs no apt, dpkg or gpg, so it also works on macOS and Windows. Start at
-`features/ingress/hosts/debian.py`.
+It needs no apt, dpkg or gpg, so it also works on macOS and Windows.
 """

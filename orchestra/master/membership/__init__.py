@@ -1,3 +1,1 @@
-"""A master's membership in the Raft group of the embedded store: bootstrap, joining, and the members'
-health.
-"""
+"""A master's membership in the embedded store's Raft group: bootstrap, joining, and members' health."""

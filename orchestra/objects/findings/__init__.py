@@ -1,4 +1,1 @@
-"""Health checks that turn the state of a cluster into findings, each a fault with its remedy.
-
-The checks do no I/O. `orchestra doctor` and the dashboard show the findings.
-"""
+"""`Finding`, a fault with its remedy, and the pure checks that several parts of Orchestra share."""

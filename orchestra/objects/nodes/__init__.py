@@ -1,4 +1,4 @@
-"""Reads and writes the data about reboots, shutdowns and container images on Node objects.
+"""What Node objects record: conditions, leases, reboots, shutdowns and container images.
 
 Unlike Kubernetes, Orchestra's control plane can drain a node and then reboot it.
 """

@@ -2,7 +2,7 @@
 
 A name that is misspelled or in the wrong place has no effect, so its writer would rely on a protection that
 does not exist. `usages` finds the names in an object, and loads nothing else. `problems` checks them
-against the `catalog`.
+against `annotations.yaml`.
 """
 
 from typing import Final

@@ -1,5 +1,1 @@
-"""The rules of PodDisruptionBudgets, ResourceQuotas and LimitRanges, and the defaults of API Priority and
-Fairness.
-
-No module here does I/O. NetworkPolicies are in `objects.traffic`.
-"""
+"""The pure rules of PodDisruptionBudgets, ResourceQuotas and LimitRanges, and flow control's defaults."""

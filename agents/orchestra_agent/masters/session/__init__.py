@@ -1,4 +1,1 @@
-"""The agent's session with the leader.
-
-Start reading at `master_session.py`. The protocol is defined in `agent_v1.proto`.
-"""
+"""The agent's session with the leader (`agent_v1.proto`). Start at `master_session.py`."""

@@ -1,0 +1,1 @@
+"""Answers the health checks of load balancers, as kube-proxy does."""

@@ -1,4 +1,1 @@
-"""Carries pods' packets between nodes, by direct routes or through a VXLAN tunnel.
-
-Start reading at `node_routes.py`.
-"""
+"""Carries pods' packets between nodes, by direct routes or through VXLAN. Start at `node_routes.py`."""

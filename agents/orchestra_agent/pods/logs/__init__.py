@@ -1,4 +1,1 @@
-"""Reads the log files of containers, which the container runtime writes and rotates.
-
-Start reading at `reader.py`.
-"""
+"""Reads the log files of containers, which the runtime writes and rotates. Start at `reader.py`."""

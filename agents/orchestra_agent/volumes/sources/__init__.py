@@ -1,4 +1,1 @@
-"""The volume types that need no PersistentVolume.
-
-These are emptyDir and hostPath, and the files of configMap, secret, downwardAPI and projected volumes.
-"""
+"""The volumes that need no PersistentVolume, such as emptyDir, hostPath, configMap and secret."""

@@ -1,9 +1,6 @@
 """The OpenAPI documents of the REST API, from which clients learn each kind's fields and paths.
 
-Start with `serving.py`, which caches and sends the documents. `definitions.py` derives schemas from protobuf
-descriptors, and `custom.py` from CustomResourceDefinitions. `operations.py` derives paths from the routes.
-`aggregated.py` extracts the parts that extension API servers contribute. `documents.py` encodes a document as
-JSON, and `gnostic.py` as protobuf.
+Start with `serving.py`. The documents are derived from protobuf descriptors, CRDs and the routes.
 """
 
 from functools import cache

@@ -1,1 +1,1 @@
-"""The web dashboard that every master serves below /dashboard/. `page/` has what the browser runs."""
+"""The web dashboard that every master serves below /dashboard/. `../page/` has what the browser runs."""

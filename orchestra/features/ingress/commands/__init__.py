@@ -1,1 +1,1 @@
-"""The parts of the commands `top` and `logs` that are about Ingresses, HTTPRoutes and GRPCRoutes."""
+"""The commands for Ingresses and Gateway routes: `expose --host`, `certificate`, `top` and `logs`."""

@@ -1,6 +1,6 @@
 """The leader's side of HTTP routing, for Ingresses and the Gateway API. It configures the nodes' proxies.
 
-There is a subpackage for each of `ingress`, `gateways` and `certificates`. Their controllers put the routes
+There is a subpackage for each of `ingresses`, `gateways` and `certificates`. Their controllers put the routes
 that their objects define into the `route_table`, which merges them into the protobuf messages of
 `routes_v1.proto`. `context.Edge` holds the state that the subpackages share, and sends the changed messages
 to the nodes that `proxies` has selected to run the proxy.

@@ -4,8 +4,6 @@ It is served on their API port below /v2. This package uses "piece" as the commo
 manifests. A piece's content is a file on each master's disk (`disk.py`, `pieces.py`), and its metadata is a
 record in the cluster's replicated key-value store (`records.py`).
 
-Start with `service.py`, which connects these modules, and `routes.py`, which has the HTTP handlers.
-`server.py` is the HTTP front end, `bodies.py` streams HTTP bodies from and to files, and `peers.py` copies
-pieces between masters. These three and `routes.py` are imported on first use, so that a master starts without
-importing aiohttp.
+Start with `service.py`. `routes.py`, `server.py`, `bodies.py` and `peers.py` are imported on first use, so
+that a master starts without importing aiohttp.
 """

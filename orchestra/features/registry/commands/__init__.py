@@ -1,1 +1,1 @@
-"""Code that builds container images and talks to registries."""
+"""The commands that build container images and talk to registries, such as `orchestra push`."""

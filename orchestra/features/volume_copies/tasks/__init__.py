@@ -1,0 +1,1 @@
+"""The client's side of copying volumes: requests tasks, and follows them."""

@@ -1,3 +1,1 @@
-"""Authorizes API requests from informer caches. The pure matching of rules is in
-`orchestra.security.auth`.
-"""
+"""Authorizes API requests from informer caches, with the pure rules of `orchestra.security.auth`."""

@@ -1,3 +1,1 @@
-"""Pure functions that compute the default RBAC roles and bindings, and the rules of aggregated
-ClusterRoles.
-"""
+"""Pure functions that compute the default RBAC roles and bindings, and aggregated ClusterRoles."""

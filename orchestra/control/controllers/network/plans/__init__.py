@@ -1,4 +1,1 @@
-"""Pure functions, without I/O, for the network controllers.
-
-They compute EndpointSlices, their topology hints, and the addresses of LoadBalancer Services.
-"""
+"""Pure functions that compute EndpointSlices and their topology hints."""

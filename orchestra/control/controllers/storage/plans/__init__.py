@@ -1,4 +1,1 @@
-"""Pure functions, without I/O, that decide the next step of a PersistentVolumeClaim or a PersistentVolume.
-
-The subpackage `copies` plans the snapshots, replicas and moves of node-local volumes.
-"""
+"""Pure functions, without I/O, that decide the next step of a PersistentVolumeClaim or a PersistentVolume."""

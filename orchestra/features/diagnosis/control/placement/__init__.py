@@ -2,9 +2,5 @@
 
 This code runs in the command `orchestra why`, and in the leader for the dashboard. The scheduler keeps no
 record of its decisions, so this package reads the cluster and simulates those decisions with
-`control/scheduling/advice`.
-
-Start with `query`. `cluster_reader` reads the objects, and `storage` simulates PersistentVolumeClaims and
-their volumes. `subjects` collects the pods to simulate. For a pod that a workload has not created yet,
-`admission` simulates admission control. `sentences` turns the result into text for the user.
+`control/scheduling/advice`. Start with `query`.
 """

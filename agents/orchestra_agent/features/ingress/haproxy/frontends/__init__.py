@@ -1,4 +1,1 @@
-"""Renders the frontend sections of the proxy's configuration, one frontend for each front.
-
-Start reading at `sections.py`.
-"""
+"""Renders the proxy's frontend sections, one for each front. Start at `sections.py`."""
