@@ -1,5 +1,6 @@
-"""Compose support: reads Compose files, and converts a project into Kubernetes objects.
+"""Runs Docker Compose projects, and gives their containers Docker's networks and a read-only socket.
 
-`loading` reads a project's files into the canonical model (package `model`), and `conversion` makes objects
-of that model. The package runs on Linux, macOS and Windows.
+`loading` reads a project's files into the `model`, and `conversion` makes Kubernetes objects of that. These
+and the `commands` also run on macOS and Windows. The table of commands passes them to `apply`, `diff` and
+`delete` too, and `setup.py` connects the rest to a master. See docs/getting-started/from-compose.md.
 """

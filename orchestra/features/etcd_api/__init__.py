@@ -1,6 +1,6 @@
 """Serves etcd's v3 API on the store, for etcd clients.
 
-A master serves it only with `--etcd-listen`; see `docs/reference/etcd.md`. Each service is a thin adapter
-that converts etcd's messages and errors. Requests are authorized by Kubernetes' RBAC instead of etcd's own
-users and roles, and `rules.py` states which RBAC permission each request needs.
+`master/tree/server.py` starts it with `--etcd-listen`. Each service is a thin adapter that converts etcd's
+messages and errors. Requests are authorized by Kubernetes' RBAC instead of etcd's own users and roles, and
+`rules.py` states which permission each request needs. See docs/reference/etcd.md.
 """

@@ -171,7 +171,8 @@ def test_agent_does_not_import_printers() -> None:
     code = (
         "import sys; from orchestra.cli.main import parse_command_line; parse_command_line(['agent', '--name', 'x']);"
         "print([m for m in sys.modules if m == 'yaml' or m.startswith(('orchestra.cli.printing', "
-        "'orchestra.objects.printers', 'orchestra.store', 'orchestra.objects.manifests'))])"
+        "'orchestra.objects.printers', 'orchestra.store', 'orchestra.apiserver', 'orchestra.informers', "
+        "'orchestra.objects.manifests'))])"
     )
     answer = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60

@@ -31,14 +31,16 @@ for line in sys.argv[1:]:
     print(f"<{main(shlex.split(line))}>", flush=True)
 """
 ALL_HELP = """
-import importlib, pkgutil
+import importlib, pathlib, orchestra
 from orchestra.cli.main import VERBS, find_command, main
-for package in ("cli", "client", "hosts.fleet", "images.building", "images.distribution"):
-    for module in pkgutil.walk_packages(importlib.import_module(f"orchestra.{package}").__path__,
-    f"orchestra.{package}."):
-        # `install` and `uninstall` import these modules only once they run, which is on Linux.
-        if not module.name.startswith("orchestra.cli.install."):
-            importlib.import_module(module.name)
+root = pathlib.Path(orchestra.__file__).parent
+packages = ("cli", "client", "hosts/fleet", "images/distribution", "features/registry/building", "features/*/commands")
+for pattern in (*(f"{each}/**/*.py" for each in packages), "features/*/commands.py", "features/mesh/hosts/*.py"):
+    modules = [".".join(file.relative_to(root.parent).with_suffix("").parts) for file in root.glob(pattern)]
+    assert modules, pattern
+    # `install` and `uninstall` import their package only once they run, which is on Linux.
+    for module in (each for each in modules if not each.startswith("orchestra.cli.install.")):
+        importlib.import_module(module.removesuffix(".__init__"))
 commands = [find_command([verb])[0] for verb in VERBS]
 for command in commands:
     commands += command.commands

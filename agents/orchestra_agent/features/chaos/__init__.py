@@ -2,4 +2,5 @@
 
 A detached process, the *holder*, applies each fault and undoes it. If the holder dies, the kernel wakes the
 daemon, which starts another holder to undo the fault. Timers in the kernel cover a holder that hangs.
+See docs/how-to/chaos.md.
 """
