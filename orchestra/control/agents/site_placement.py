@@ -1,8 +1,13 @@
 """The hub's interface to whatever gives nodes their sites."""
 
+from typing import TYPE_CHECKING
+
 from orchestra.control.agents.nodes.registration import WriteSite, no_site
 from orchestra.control.agents.session import AgentSession
 from orchestra.pb import agent_v1_pb2 as agent
+
+if TYPE_CHECKING:
+    from orchestra.pb.mesh_v1_pb2 import Member
 
 
 class SitePlacement:
@@ -23,3 +28,6 @@ class SitePlacement:
 
     def session_closed(self, session: AgentSession) -> None:
         """Releases what `place` has reserved."""
+
+    def mesh_members(self) -> "list[Member]":
+        return []

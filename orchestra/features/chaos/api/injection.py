@@ -15,7 +15,6 @@ from orchestra.features.chaos.control import guards, plans, records
 from orchestra.features.chaos.control.model import Cluster, Master, master_party
 from orchestra.features.chaos.control.stored import FaultStore
 from orchestra.features.chaos.model.specs import NETWORK_KINDS, validate_request
-from orchestra.features.mesh.control.assigner import assigner_of
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, STORAGE_CLASS
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra.pb.api_v1_pb2 import ClusterMember
@@ -191,14 +190,13 @@ class Injection:
             effects = [each.effect for each in records.active_records(known, self._store.now_ms())]
             listed = members.list_members().members
             masters = await asyncio.gather(*(self._member(each, effects) for each in listed))
-        mesh = assigner_of(self._hub).mesh
         return Cluster(
             {each.name: each for each in masters},
             {each.metadata.name: each for each in self._informers.of(NODE).list()},
             has_external_store=members is None,
             volumes=self._informers.of(PERSISTENT_VOLUME).list(),
             classes=self._informers.of(STORAGE_CLASS).list(),
-            mesh_members=[] if mesh is None else [each.member for each in mesh.stored.members],
+            mesh_members=self._hub.sites.mesh_members(),
         )
 
     async def _member(self, member: ClusterMember, effects: Sequence[pb.Effect]) -> Master:

@@ -35,6 +35,7 @@ from orchestra.pb import core
 
 if TYPE_CHECKING:
     from orchestra.features.mesh.control.manager import MeshManager
+    from orchestra.pb.mesh_v1_pb2 import Member
 
 log = get_logger("agents")
 
@@ -112,6 +113,9 @@ class SiteAssigner(Topology, SitePlacement):
 
             self.mesh = MeshManager(self, self.load)
         return self.mesh
+
+    def mesh_members(self) -> "list[Member]":
+        return [] if self.mesh is None else [each.member for each in self.mesh.stored.members]
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if old is None or new is None or _site_fields(old) != _site_fields(new):

@@ -11,7 +11,6 @@ from orchestra.features.diagnosis.control.exposure.ports import host_port_openin
 from orchestra.features.diagnosis.control.exposure.reach import Nodes
 from orchestra.features.diagnosis.control.permissions import CallerPermissions, listing
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
-from orchestra.features.mesh.control.assigner import assigner_of
 from orchestra.objects import kinds
 from orchestra.objects.components import component_of
 from orchestra.objects.exposure import defaults
@@ -169,13 +168,12 @@ class _Survey:
         kubelets = (
             (it.metadata.name, it.status.daemonEndpoints.kubeletEndpoint.Port) for it in self._node_objects
         )
-        mesh = assigner_of(self._hub).mesh
         return Listeners(
             masters=self._masters.members(),
             proxies=_by_port((node, port) for node, _, port in listening),
             kubelets=_by_port(kubelets),
             image_servers=_by_port(self._hub.image_peers.ports.items()),
-            mesh_members=[] if mesh is None else [each.member.name for each in mesh.stored.members],
+            mesh_members=[each.name for each in self._hub.sites.mesh_members()],
             vpn_gateways=self._vpn_gateways(),
             monitored=list(dict.fromkeys(filter(None, map(component_of, services)))),
         )
