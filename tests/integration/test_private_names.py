@@ -8,7 +8,7 @@ from pathlib import Path
 
 from orchestra.aio import loop_monitor
 from orchestra.aio.rpc.native.certificates import authority_of
-from orchestra.security.pki import local_ca
+from orchestra.features.ingress.control.certificates import local_ca
 from orchestra.security.pki.keys import new_key
 from tests.waiting import until_blocking
 

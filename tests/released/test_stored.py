@@ -7,10 +7,10 @@ import pytest
 
 from orchestra.apiserver.bundled import bundled_definitions
 from orchestra.control.controllers.workloads.plans.deployment_revisions import template_hash
+from orchestra.features.backups.control.backup_keys import restored_keys
 from orchestra.migrations.store.runner import migrate
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import CONTROLLER_REVISION, KINDS, POD
-from orchestra.security.access.backup_keys import restored_keys
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.contract import Store

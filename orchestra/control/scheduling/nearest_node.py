@@ -75,7 +75,7 @@ class NearestNodeReporter:
 
     async def _describe_nearest(self, shape: PodShape) -> str:
         """Describes why the nearest node rejects the pod. Returns "" if there is no node, or one fits now."""
-        from orchestra.control.scheduling.advice.reasons import (
+        from orchestra.control.scheduling.reasons import (
             NodeExaminer,
             RejectionReason,
             distance,

@@ -18,11 +18,11 @@ from orchestra.aio.supervisor import Branch
 from orchestra.base.log import get_logger
 from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.features.mesh.endpoints import SiteView
 from orchestra_agent.features.mesh.site_lease import SiteLeaseRenewer
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.routing.paths.probes import ProbeKind
-from orchestra_agent.network.services.sites import SiteView
 
 log = get_logger("agent.sites")
 

@@ -53,10 +53,10 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
     from orchestra.features.backups.commands.stored_backups import local_backup
     from orchestra.features.backups.control.backup_file.contents import contents_of
     from orchestra.features.backups.control.backup_file.outline import StoredContent
+    from orchestra.features.backups.control.backup_keys import restored_keys
     from orchestra.features.backups.control.destinations import open_destination
     from orchestra.features.backups.control.restoring.files import check_restic, key_file_of
     from orchestra.features.backups.control.restoring.images import BackupImages
-    from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_store, store_in_backup
 
     async with (

@@ -155,7 +155,7 @@ def _key_file_path(session: Session, backup: Path) -> Path:
 
 def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
     """Writes the backup's key file, and returns its path. Returns None if no keys are to be saved."""
-    from orchestra.security.access.backup_keys import save_keyring
+    from orchestra.features.backups.control.backup_keys import save_keyring
 
     if not keyring.version or session.options.no_keys:
         return None
@@ -183,8 +183,8 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
         raise UsageError("--data-dir names no directory")
     if session.options.volumes:
         raise UsageError("--volumes takes a running cluster: a master's --data-dir has no volumes")
+    from orchestra.features.backups.control.backup_keys import read_keyring
     from orchestra.features.backups.control.registry_images import piece_items
-    from orchestra.security.access.backup_keys import read_keyring
     from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
@@ -210,7 +210,7 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
 
 async def export_keys(session: Session) -> int:
     """Saves the keys that a restore needs."""
-    from orchestra.security.access.backup_keys import save_keyring
+    from orchestra.features.backups.control.backup_keys import save_keyring
 
     path = _file_argument(session)
     resolved_path = file_to_replace(path)
@@ -347,9 +347,8 @@ async def _make_data_dir(
     import tempfile
 
     from orchestra.features.backups.commands.contents import restore_images
-    from orchestra.features.backups.control import saved_flags
+    from orchestra.features.backups.control import backup_keys, saved_flags
     from orchestra.features.registry.api.disk import FOLDER
-    from orchestra.security.access import backup_keys
     from orchestra.security.access.keyring import key_file
     from orchestra.store.persistence.disk import SystemDisk
     from orchestra.store.replication.backups.backup import copy_without, restore_backup, store_in_backup

@@ -12,6 +12,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.features.backups.control import plan, survey
 from orchestra.features.backups.control.backup_file.contents import Contents, contents_of
 from orchestra.features.backups.control.backup_file.stored_file import read_back, store_file
+from orchestra.features.backups.control.backup_keys import restored_keys
 from orchestra.features.backups.control.destinations import BackupDestination, open_destination
 from orchestra.features.backups.control.job import BackupJob, BackupOutcome, ProbeJob, Traffic, send, serve
 from orchestra.features.backups.control.ledger import entries, inheritance, retention
@@ -20,7 +21,6 @@ from orchestra.features.backups.control.settings import BucketAddress
 from orchestra.objects.kinds import REGISTRY
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, StoredBackup
 from orchestra.pb.trust_v1_pb2 import Keyring, MasterKeys
-from orchestra.security.access.backup_keys import restored_keys
 from orchestra.security.access.encryption.encrypted_resources import prefixes
 from orchestra.security.access.encryption.encrypted_store import decrypt_value, key_number
 from orchestra.security.pki.encryption import KEY_BYTES

@@ -28,6 +28,7 @@ from orchestra.client import Client
 from orchestra.features.backups.hosts.checks import finding_of
 from orchestra.features.backups.restic.locating import NO_RESTIC
 from orchestra.features.diagnosis.commands.explanations.problems import problem_findings
+from orchestra.features.diagnosis.hosts import version_findings
 from orchestra.features.diagnosis.model import cluster, masters
 from orchestra.features.diagnosis.model.checks import Checks
 from orchestra.features.diagnosis.model.failed_checks import failed_check_findings
@@ -43,7 +44,6 @@ from orchestra.features.mesh.model.findings import doctor_findings
 from orchestra.features.mesh.model.status import MemberData, mesh_data
 from orchestra.hosts.doctor import edge
 from orchestra.hosts.doctor.facts import ClockOffset
-from orchestra.hosts.doctor.versions import version_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import (
     EVENT,

@@ -16,7 +16,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from orchestra.base.errors import BadRequest
-from orchestra.control.scheduling.advice.formatting import as_sentence
+from orchestra.control.scheduling.formatting import as_sentence
 from orchestra.features.diagnosis.control import cards
 from orchestra.features.diagnosis.control.cluster_index import UNREACHABLE, EntryList
 from orchestra.features.diagnosis.control.permissions import MEMBERS, CallerPermissions

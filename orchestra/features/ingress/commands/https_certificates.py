@@ -115,7 +115,7 @@ async def _print_root(session: Session) -> int:
 
 async def _permit_domains(session: Session) -> int:
     """Issues the CA's root certificate again, with the same key and more permitted domains."""
-    from orchestra.security.pki import local_ca
+    from orchestra.features.ingress.control.certificates import local_ca
 
     if not session.arguments:
         raise UsageError("one or more domains must be specified: certificate permit DOMAIN")

@@ -5,7 +5,7 @@ from functools import cached_property
 
 from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.home.tracker import Home
-from orchestra.control.scheduling.advice.formatting import as_sentence
+from orchestra.control.scheduling.formatting import as_sentence
 from orchestra.features.ingress.control.away_routes import SharedKey, away_table, gateway_routes
 from orchestra.features.ingress.control.tls_secrets import CheckedCertificate, check_tls_secret
 from orchestra.features.ingress.model.https import PLACEHOLDER_HOST

@@ -32,7 +32,7 @@ def maintenance_settings(options: Any) -> MaintenanceSettings:
         raise UsageError("--rebalance-interval must be 0 or at least 1s, such as 5m")
     window = None
     if options.reboot_window:
-        from orchestra.objects.nodes.maintenance_windows import parse_window
+        from orchestra.features.maintenance.control.windows import parse_window
 
         try:
             window = parse_window(options.reboot_window)

@@ -21,9 +21,14 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, Flag
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
-from orchestra.client.waiting.replacements import WorkloadReader
 from orchestra.client.waiting.watches import wait_until_deleted
-from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, plan_moves, rebooting_node
+from orchestra.features.maintenance.commands.replacements import WorkloadReader
+from orchestra.features.maintenance.control.plans.rebalancing import (
+    OWNER_KINDS,
+    Move,
+    plan_moves,
+    rebooting_node,
+)
 from orchestra.objects.kinds import (
     NAMESPACE,
     NETWORK_POLICY,

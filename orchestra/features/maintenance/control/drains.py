@@ -11,6 +11,12 @@ from orchestra.control.controllers.framework.contract import ControllerContext, 
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.features.maintenance.control.plans import drains, mobility
+from orchestra.features.maintenance.control.plans.drain_blockers import (
+    LOCAL_DATA,
+    UNMANAGED,
+    drain_blocker,
+    drain_blocker_lines,
+)
 from orchestra.features.maintenance.control.plans.model import ClusterObserved, controller_uid
 from orchestra.features.volume_copies.control.inputs import VolumeObserver
 from orchestra.informers import BY_CONTROLLER, BY_NODE, Informer
@@ -23,12 +29,6 @@ from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.times import ns_of
-from orchestra.objects.workloads.drain_blockers import (
-    LOCAL_DATA,
-    UNMANAGED,
-    drain_blocker,
-    drain_blocker_lines,
-)
 from orchestra.objects.workloads.replacements import Workload, is_daemon
 from orchestra.pb import core, storage
 from orchestra.pb.drains_v1_pb2 import DrainedPod, DrainProgress, DrainRequest

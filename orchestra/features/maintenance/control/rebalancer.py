@@ -1,6 +1,6 @@
 """The rebalancer, which moves pods to better nodes, like Kubernetes' descheduler.
 
-At a configurable interval, it has `algorithm/rebalancing.py` plan one move, and carries it out.
+At a configurable interval, it has `plans/rebalancing.py` plan one move, and carries it out.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core, meta
 
 if TYPE_CHECKING:
-    from orchestra.control.scheduling.algorithm.rebalancing import Move
+    from orchestra.features.maintenance.control.plans.rebalancing import Move
 
 log = get_logger("rebalancer")
 
@@ -119,7 +119,7 @@ class Rebalancer:
         return True
 
     async def _plan(self) -> "Move | None":
-        from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, plan_moves
+        from orchestra.features.maintenance.control.plans.rebalancing import OWNER_KINDS, plan_moves
 
         informer_of = self._informers.of
         owners = [
@@ -150,7 +150,7 @@ class Rebalancer:
         return None
 
     async def _evict(self, move: "Move") -> None:
-        from orchestra.control.scheduling.algorithm.rebalancing import rebooting_node
+        from orchestra.features.maintenance.control.plans.rebalancing import rebooting_node
 
         # The cluster may have changed while the plan was made, so the workload is checked again.
         workload = self._workload(move)

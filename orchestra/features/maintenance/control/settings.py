@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from orchestra.objects.nodes.maintenance_windows import Window
+    from orchestra.features.maintenance.control.windows import Window
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ import dns.query
 import dns.rrset
 from dns.rdatatype import CNAME, TXT, A
 
-from orchestra.security.pki import local_ca
+from orchestra.features.ingress.control.certificates import local_ca
 from orchestra.security.pki.keys import new_key
 from scripts.site_network.name_server import dns_server
 from tests.integration.installed_tools import program

@@ -7,8 +7,8 @@ import time
 import pytest
 from aiohttp import web
 
+from orchestra.features.ingress.control.certificates import local_ca
 from orchestra.features.ingress.control.certificates.acme_client import AcmeError, connect
-from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 
 

@@ -7,8 +7,8 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from orchestra.features.ingress.control.certificates import local_ca
 from orchestra.features.ingress.control.certificates.acme_client import AcmeError, connect
-from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

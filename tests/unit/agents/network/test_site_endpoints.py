@@ -7,9 +7,9 @@ import pytest
 
 from orchestra.pb import core, discovery
 from orchestra_agent.features.ingress import endpoints as ingress
+from orchestra_agent.features.mesh.endpoints import SiteView
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, Address, ProxyRoute, routes_of
-from orchestra_agent.network.services.sites import SiteView
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 
 KEY = ("default", "web")

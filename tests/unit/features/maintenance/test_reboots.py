@@ -8,8 +8,8 @@ import pytest
 
 from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.features.maintenance.control.plans.reboots import STAGE_SECONDS, RebootObserved, plan
+from orchestra.features.maintenance.control.windows import parse_window
 from orchestra.features.volume_copies.control.plans.model import VolumeObserved
-from orchestra.objects.nodes.maintenance_windows import parse_window
 from orchestra.objects.nodes.reboots import (
     ANNOTATION,
     CANCELLED,

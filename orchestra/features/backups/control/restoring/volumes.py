@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Sequence
 
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.features.backups.control.backup_keys import read_trust, restored_keys
 from orchestra.features.backups.control.namespace_plan import without_assigned_fields
 from orchestra.features.backups.control.restoring import claims as restored_claims
 from orchestra.features.backups.control.restoring import project_files
@@ -26,7 +27,6 @@ from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.pb import storage
 from orchestra.pb.trust_v1_pb2 import Keyring
-from orchestra.security.access.backup_keys import read_trust, restored_keys
 from orchestra.store.replication.backups.backup import check_store, store_in_backup
 
 

@@ -12,15 +12,15 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 
 from orchestra.cli.printing.tabs import align
-from orchestra.control.scheduling.advice.commands import target_of
-from orchestra.control.scheduling.advice.explanation import NodeExplanation, SchedulingExplanation
-from orchestra.control.scheduling.advice.formatting import (
+from orchestra.control.scheduling.formatting import (
     abbreviated_list,
     amount_text,
     as_sentence,
     count_text,
 )
-from orchestra.control.scheduling.advice.subject import is_draft
+from orchestra.features.diagnosis.control.advice.commands import target_of
+from orchestra.features.diagnosis.control.advice.explanation import NodeExplanation, SchedulingExplanation
+from orchestra.features.diagnosis.control.advice.subject import is_draft
 from orchestra.features.diagnosis.control.placement.query import SchedulingResult
 from orchestra.features.diagnosis.control.placement.sentences import (
     RESTORE_COMMAND,

@@ -17,7 +17,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.scheduling.advice.formatting import count_text
+from orchestra.control.scheduling.formatting import count_text
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.explanations import csi_volumes
 from orchestra.features.diagnosis.control.explanations.containers import (

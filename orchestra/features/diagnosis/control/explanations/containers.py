@@ -8,7 +8,7 @@ import signal
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from orchestra.control.scheduling.advice.formatting import amount_text, count_text
+from orchestra.control.scheduling.formatting import amount_text, count_text
 from orchestra.features.diagnosis.control.formatting import command, sentence
 from orchestra.images.oci.errors import STORAGE_FAILURE
 from orchestra.objects.pods.network import long_running_ports, nodes_sharing_ports

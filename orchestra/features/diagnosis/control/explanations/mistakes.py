@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.scheduling.advice.formatting import abbreviated_list, count_text
+from orchestra.control.scheduling.formatting import abbreviated_list, count_text
 from orchestra.objects import intstr
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.start_order import SERVICE_LABEL

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, Protocol
 from orchestra.aio.long_work import compute_in_thread
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import Forbidden, NotSupported
-from orchestra.control.scheduling.advice.formatting import as_sentence
+from orchestra.control.scheduling.formatting import as_sentence
 from orchestra.features.diagnosis.control.permissions import CallerPermissions, listing
 from orchestra.features.diagnosis.control.placement.cluster_reader import ClusterReader, TooManyObjects
 from orchestra.features.diagnosis.control.placement.query import explain_scheduling

@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.control.agents.deleted_pods import find_deleted_pods
 from orchestra.control.controllers.storage.plans.missing_data import absent_claim_advice
-from orchestra.control.scheduling.advice.formatting import abbreviated_list
+from orchestra.control.scheduling.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.explanations.mistakes import Symptoms, find_mistake
 from orchestra.features.diagnosis.control.formatting import command, did_you_mean, sentence
 from orchestra.features.diagnosis.control.permissions import CallerPermissions

@@ -11,7 +11,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import NotFound
 from orchestra.control.agents.requests.usage import ANSWER_SECONDS
-from orchestra.control.scheduling.advice.formatting import abbreviated_list, count_text
+from orchestra.control.scheduling.formatting import abbreviated_list, count_text
 from orchestra.features.diagnosis.control.addresses import selects
 from orchestra.features.diagnosis.control.explanations.chain import (
     WHOLE_SECONDS,

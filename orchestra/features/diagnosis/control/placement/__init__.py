@@ -2,5 +2,5 @@
 
 This code runs in the command `orchestra why`, and in the leader for the dashboard. The scheduler keeps no
 record of its decisions, so this package reads the cluster and simulates those decisions with
-`control/scheduling/advice`. Start with `query`.
+`control/advice`. Start with `query`.
 """

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from orchestra.base.errors import ApiError, Forbidden, OrchestraError
 from orchestra.client.revisions import Lister
-from orchestra.control.scheduling.advice.model import ClusterSnapshot
-from orchestra.control.scheduling.advice.request_sizing import Usages
+from orchestra.features.diagnosis.control.advice.model import ClusterSnapshot
+from orchestra.features.diagnosis.control.advice.request_sizing import Usages
 from orchestra.features.diagnosis.control.placement.storage import ListedStorage
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of, name_of

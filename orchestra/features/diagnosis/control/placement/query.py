@@ -1,6 +1,6 @@
 """The entry point of `orchestra why`: explains where pods are scheduled, or why they get no node.
 
-For each pod or workload, it reads the cluster, and simulates the scheduler with `control/scheduling/advice`.
+For each pod or workload, it reads the cluster, and simulates the scheduler with `control/advice`.
 If a pod is stuck, it measures the CPU and memory usage of running pods, and searches for changes that would
 help.
 """
@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from orchestra.control.scheduling.advice.explanation import SchedulingExplanation, advise, examine
-from orchestra.control.scheduling.advice.model import SimulatedCluster
-from orchestra.control.scheduling.advice.request_sizing import Usages
-from orchestra.control.scheduling.advice.simulation import simulate
-from orchestra.control.scheduling.advice.subject import SchedulingSubject
+from orchestra.features.diagnosis.control.advice.explanation import SchedulingExplanation, advise, examine
+from orchestra.features.diagnosis.control.advice.model import SimulatedCluster
+from orchestra.features.diagnosis.control.advice.request_sizing import Usages
+from orchestra.features.diagnosis.control.advice.simulation import simulate
+from orchestra.features.diagnosis.control.advice.subject import SchedulingSubject
 from orchestra.features.diagnosis.control.placement.cluster_reader import ClusterReader
 from orchestra.features.diagnosis.control.placement.subjects import SubjectBuilder
 from orchestra.objects.kinds import POD, ApiObject, kind_of

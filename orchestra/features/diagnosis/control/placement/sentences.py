@@ -2,12 +2,12 @@
 
 from typing import Final
 
-from orchestra.control.scheduling.advice.changes import commands_of
-from orchestra.control.scheduling.advice.explanation import SchedulingExplanation
-from orchestra.control.scheduling.advice.formatting import abbreviated_list, as_sentence
-from orchestra.control.scheduling.advice.reasons import nearest_text
-from orchestra.control.scheduling.advice.search import Advice
-from orchestra.control.scheduling.advice.simulation import LOST_DATA
+from orchestra.control.scheduling.formatting import abbreviated_list, as_sentence
+from orchestra.control.scheduling.reasons import nearest_text
+from orchestra.features.diagnosis.control.advice.changes import commands_of
+from orchestra.features.diagnosis.control.advice.explanation import SchedulingExplanation
+from orchestra.features.diagnosis.control.advice.search import Advice
+from orchestra.features.diagnosis.control.advice.simulation import LOST_DATA
 
 RESTORE_TEXT: Final = "Restore its data from a backup, onto another node:"
 RESTORE_COMMAND: Final = "orchestra backup restore"

@@ -11,10 +11,10 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
-from orchestra.control.scheduling.advice.subject import draft_uid, is_draft
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.control.scheduling.volume_constraints import NO_SPACE, PodClaims
+from orchestra.features.diagnosis.control.advice.subject import draft_uid, is_draft
 from orchestra.informers import BY_NODE, node_name
 from orchestra.informers.attachment_caches import AttachmentCaches
 from orchestra.informers.cache import Key, ObjectCache

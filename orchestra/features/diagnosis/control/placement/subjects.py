@@ -19,8 +19,8 @@ from orchestra.control.controllers.workloads.plans import (
     stateful_sets,
 )
 from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration, node_of
-from orchestra.control.scheduling.advice.commands import spec_of, target_of
-from orchestra.control.scheduling.advice.subject import ReplacementOrder, SchedulingSubject, draft_uid
+from orchestra.features.diagnosis.control.advice.commands import spec_of, target_of
+from orchestra.features.diagnosis.control.advice.subject import ReplacementOrder, SchedulingSubject, draft_uid
 from orchestra.features.diagnosis.control.placement.admission import admit_draft, is_excused
 from orchestra.features.diagnosis.control.placement.cluster_reader import ClusterReader
 from orchestra.objects import kinds

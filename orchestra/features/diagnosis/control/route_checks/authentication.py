@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
-from orchestra.control.scheduling.advice.formatting import abbreviated_list
+from orchestra.control.scheduling.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.route_checks.observations import Observation
 from orchestra.features.ingress.control.route_table import SourceRoutes
 from orchestra.features.ingress.model.route_revisions import unguard_rules

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.scheduling.advice.formatting import abbreviated_list
+from orchestra.control.scheduling.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.formatting import sentence
 from orchestra.features.diagnosis.control.permissions import listing
 from orchestra.features.diagnosis.control.route_checks import authentication

@@ -8,7 +8,7 @@ from typing import Final
 
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.control.scheduling.advice.formatting import abbreviated_list
+from orchestra.control.scheduling.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.permissions import listing
 from orchestra.features.diagnosis.control.route_checks.observations import Observation
 from orchestra.features.diagnosis.control.sources import InsightSources

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
-from orchestra.control.scheduling.advice.formatting import count_text
+from orchestra.control.scheduling.formatting import count_text
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.permissions import listing
 from orchestra.features.diagnosis.control.route_checks import selectors, target_ports

@@ -8,7 +8,7 @@ import json
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from orchestra.control.scheduling.advice.formatting import abbreviated_list
+from orchestra.control.scheduling.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.formatting import command
 from orchestra.features.diagnosis.control.permissions import listing
 from orchestra.features.diagnosis.control.route_checks.observations import GRACE_NS, Cause, Observation

@@ -11,12 +11,12 @@ from typing import Final, NamedTuple
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.authors import API_SERVER, writing_as
 from orchestra.base.errors import AlreadyExists, BadRequest, NotFound
+from orchestra.features.ingress.control.certificates import local_ca
 from orchestra.features.ingress.model.https import AUTHORITY_SECRET
 from orchestra.objects.kinds import SECRET
 from orchestra.objects.network.private_hosts import PRIVATE_DOMAINS
 from orchestra.pb import core, meta
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
-from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import load_private, new_key
 
 ACCOUNT_SECRET: Final = "orchestra-acme-account"

@@ -30,7 +30,12 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, ReconcileResult, requeue_at
 from orchestra.control.controllers.framework.writes import OwnWrites
-from orchestra.features.ingress.control.certificates import certificate_secrets, desired_certificates, plan
+from orchestra.features.ingress.control.certificates import (
+    certificate_secrets,
+    desired_certificates,
+    local_ca,
+    plan,
+)
 from orchestra.features.ingress.control.certificates.acme_client import AcmeConnector
 from orchestra.features.ingress.control.certificates.acme_orders import AcmeOrders, HostResolver
 from orchestra.features.ingress.control.certificates.acme_state import RecordStore
@@ -44,7 +49,6 @@ from orchestra.informers import latest
 from orchestra.objects.network.private_hosts import is_in_domain, is_private_host
 from orchestra.pb import core
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
-from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 
 log = get_logger("certificates")

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
-from orchestra.control.scheduling.algorithm.rebalancing import ANNOTATION, plan_moves
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
+from orchestra.features.maintenance.control.plans.rebalancing import ANNOTATION, plan_moves
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.pb import meta, policy
 from tests.unit.control.scheduling.making import HOST, ZONE, apart, near, spread

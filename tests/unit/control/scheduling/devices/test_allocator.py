@@ -2,9 +2,6 @@
 
 import pytest
 
-from orchestra.control.scheduling.advice.explanation import examine
-from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
-from orchestra.control.scheduling.advice.subject import SchedulingSubject
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.devices.constraints import DeviceNeeds, DevicePlanner
 from orchestra.control.scheduling.devices.inventory import DeviceInventory
@@ -13,6 +10,9 @@ from orchestra.control.scheduling.devices.simulation import SimulatedDevices
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.control.scheduling.model.work_budget import DecisionPaused
+from orchestra.features.diagnosis.control.advice.explanation import examine
+from orchestra.features.diagnosis.control.advice.model import ClusterSnapshot, SimulatedCluster
+from orchestra.features.diagnosis.control.advice.subject import SchedulingSubject
 from orchestra.features.node_autoscaler.shapes import SHAPE_LABEL
 from orchestra.objects.devices import FINALIZER, reserve
 from orchestra.objects.devices.selectors import compile_selector

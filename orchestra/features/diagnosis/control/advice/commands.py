@@ -8,8 +8,8 @@ import json
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from orchestra.control.scheduling.advice.request_sizing import WHOLE_POD, resources_in
-from orchestra.control.scheduling.advice.subject import SchedulingSubject, SpecEdit
+from orchestra.features.diagnosis.control.advice.request_sizing import WHOLE_POD, resources_in
+from orchestra.features.diagnosis.control.advice.subject import SchedulingSubject, SpecEdit
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from orchestra.control.scheduling.advice.formatting import MIB, amount_text, count_text
-from orchestra.control.scheduling.advice.subject import SpecEdit
+from orchestra.control.scheduling.formatting import MIB, amount_text, count_text
+from orchestra.features.diagnosis.control.advice.subject import SpecEdit
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics

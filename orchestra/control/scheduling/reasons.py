@@ -10,8 +10,8 @@ from itertools import islice
 from typing import Final
 
 from orchestra.control.home.applications import standing_in
-from orchestra.control.scheduling.advice.formatting import abbreviated_list, amount_text, count_text
 from orchestra.control.scheduling.algorithm.cycle import RuleViolation, SchedulingCycle
+from orchestra.control.scheduling.formatting import abbreviated_list, amount_text, count_text
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.placement_rules import SpreadConstraint
 from orchestra.control.scheduling.model.pod_shape import PodShape

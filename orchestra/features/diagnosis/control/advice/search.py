@@ -13,17 +13,17 @@ from functools import partial
 from itertools import islice, product
 from typing import Final
 
-from orchestra.control.scheduling.advice.changes import (
+from orchestra.control.scheduling.formatting import abbreviated_list, amount_text, count_text
+from orchestra.control.scheduling.reasons import HOSTNAME, RejectionReason
+from orchestra.features.diagnosis.control.advice.changes import (
     ChangeImpact,
     ChangeProposer,
     ProposedChange,
     changes_for_blocker,
 )
-from orchestra.control.scheduling.advice.commands import edited, patch_command, spec_of, target_of
-from orchestra.control.scheduling.advice.formatting import abbreviated_list, amount_text, count_text
-from orchestra.control.scheduling.advice.model import SimulatedCluster
-from orchestra.control.scheduling.advice.reasons import HOSTNAME, RejectionReason
-from orchestra.control.scheduling.advice.request_sizing import (
+from orchestra.features.diagnosis.control.advice.commands import edited, patch_command, spec_of, target_of
+from orchestra.features.diagnosis.control.advice.model import SimulatedCluster
+from orchestra.features.diagnosis.control.advice.request_sizing import (
     REQUEST_STEPS,
     WHOLE_POD,
     Usages,
@@ -33,8 +33,8 @@ from orchestra.control.scheduling.advice.request_sizing import (
     resources_in,
     total_request_after,
 )
-from orchestra.control.scheduling.advice.simulation import SimulationResult, simulate
-from orchestra.control.scheduling.advice.subject import ReplacementOrder, SchedulingSubject
+from orchestra.features.diagnosis.control.advice.simulation import SimulationResult, simulate
+from orchestra.features.diagnosis.control.advice.subject import ReplacementOrder, SchedulingSubject
 from orchestra.objects.kinds import DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET, kind_of
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.objects.volumes import claim_names

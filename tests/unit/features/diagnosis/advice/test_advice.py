@@ -7,13 +7,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestra.control.scheduling.advice import search
-from orchestra.control.scheduling.advice.changes import commands_of
-from orchestra.control.scheduling.advice.explanation import advise, examine
-from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
-from orchestra.control.scheduling.advice.simulation import simulate
-from orchestra.control.scheduling.advice.subject import SchedulingSubject, draft_uid
 from orchestra.features.diagnosis.commands.explanations.printing import answer_text, short_lines
+from orchestra.features.diagnosis.control.advice import search
+from orchestra.features.diagnosis.control.advice.changes import commands_of
+from orchestra.features.diagnosis.control.advice.explanation import advise, examine
+from orchestra.features.diagnosis.control.advice.model import ClusterSnapshot, SimulatedCluster
+from orchestra.features.diagnosis.control.advice.simulation import simulate
+from orchestra.features.diagnosis.control.advice.subject import SchedulingSubject, draft_uid
 from orchestra.features.diagnosis.control.placement.query import SchedulingResult
 from orchestra.objects.kinds import EVENT
 from orchestra.pb import apps, core

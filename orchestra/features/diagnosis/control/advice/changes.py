@@ -11,19 +11,24 @@ from enum import IntEnum
 from functools import partial
 from typing import Final
 
-from orchestra.control.scheduling.advice.commands import edit_command, edited, patch_command, target_of
-from orchestra.control.scheduling.advice.formatting import abbreviated_list, amount_text
-from orchestra.control.scheduling.advice.model import SimulatedCluster
-from orchestra.control.scheduling.advice.reasons import (
+from orchestra.control.scheduling.formatting import abbreviated_list, amount_text
+from orchestra.control.scheduling.model.pod_shape import SCHEDULER_NAME, PodShape
+from orchestra.control.scheduling.reasons import (
     HOSTNAME,
     UNSCHEDULABLE_TAINT,
     RejectionReason,
     requirement_text,
     unmet_requirements,
 )
-from orchestra.control.scheduling.advice.request_sizing import REQUEST_STEPS, Usages, measured_usage
-from orchestra.control.scheduling.advice.subject import SchedulingSubject, SpecEdit
-from orchestra.control.scheduling.model.pod_shape import SCHEDULER_NAME, PodShape
+from orchestra.features.diagnosis.control.advice.commands import (
+    edit_command,
+    edited,
+    patch_command,
+    target_of,
+)
+from orchestra.features.diagnosis.control.advice.model import SimulatedCluster
+from orchestra.features.diagnosis.control.advice.request_sizing import REQUEST_STEPS, Usages, measured_usage
+from orchestra.features.diagnosis.control.advice.subject import SchedulingSubject, SpecEdit
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import JOB, POD, kind_of
 from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT

@@ -4,17 +4,17 @@ from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.control.scheduling.advice.formatting import abbreviated_list
-from orchestra.control.scheduling.advice.model import SimulatedCluster
-from orchestra.control.scheduling.advice.reasons import RejectionReason
-from orchestra.control.scheduling.advice.subject import (
+from orchestra.control.scheduling.algorithm import preemption
+from orchestra.control.scheduling.formatting import abbreviated_list
+from orchestra.control.scheduling.model.pod_shape import SCHEDULER_NAME, PodShape
+from orchestra.control.scheduling.reasons import RejectionReason
+from orchestra.features.diagnosis.control.advice.model import SimulatedCluster
+from orchestra.features.diagnosis.control.advice.subject import (
     PlacementStep,
     ReplacementOrder,
     SchedulingSubject,
     is_draft,
 )
-from orchestra.control.scheduling.algorithm import preemption
-from orchestra.control.scheduling.model.pod_shape import SCHEDULER_NAME, PodShape
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import is_stranded, named_nodes, unscheduled_message
 from orchestra.objects.pods.start_order import SERVICE_LABEL, START_ORDER_GATE, has_start_order_gate

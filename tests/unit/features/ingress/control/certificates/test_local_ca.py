@@ -7,9 +7,9 @@ from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store, VerificationError
 
 from orchestra.base.errors import BadRequest
+from orchestra.features.ingress.control.certificates import local_ca
 from orchestra.features.ingress.model.https import STATUS_ANNOTATION, read_certificate_statuses
 from orchestra.objects.network.private_hosts import PRIVATE_DOMAINS
-from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 
 KEY, NOW = new_key(), 1_800_000_000

@@ -11,19 +11,23 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from orchestra.control.scheduling.advice.formatting import abbreviated_list
-from orchestra.control.scheduling.advice.model import SimulatedCluster
-from orchestra.control.scheduling.advice.reasons import NodeExaminer, RejectionReason, distance
-from orchestra.control.scheduling.advice.request_sizing import MeasuredUsage, Usages, measured_usage
-from orchestra.control.scheduling.advice.search import Advice, AdviceSearch
-from orchestra.control.scheduling.advice.simulation import (
+from orchestra.control.scheduling.formatting import abbreviated_list
+from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.control.scheduling.reasons import NodeExaminer, RejectionReason, distance
+from orchestra.features.diagnosis.control.advice.model import SimulatedCluster
+from orchestra.features.diagnosis.control.advice.request_sizing import MeasuredUsage, Usages, measured_usage
+from orchestra.features.diagnosis.control.advice.search import Advice, AdviceSearch
+from orchestra.features.diagnosis.control.advice.simulation import (
     SimulationResult,
     blocking_reasons,
     preempt,
     simulate,
 )
-from orchestra.control.scheduling.advice.subject import ReplacementOrder, SchedulingSubject, without_node
-from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.features.diagnosis.control.advice.subject import (
+    ReplacementOrder,
+    SchedulingSubject,
+    without_node,
+)
 from orchestra.objects.pods.admission.priorities import USER_PRIORITY_MAX
 from orchestra.pb import core
 
