@@ -114,8 +114,9 @@ class ServiceCatalog:
         # True while the objects come from this node's disk and no master has confirmed them. Their readiness
         # may be outdated, so subscribers then use a Service's unready endpoints if it has no ready one.
         self.offline = False
-        # `features/mesh/endpoints.py` sets these two in a cluster of several sites: the nodes of this node's site, whose
-        # endpoints are preferred, and a function that corrects the readiness in a Service's slices.
+        # `features/mesh/endpoints.py` sets these two in a cluster of several sites: the nodes of this node's
+        # site, whose endpoints are preferred, and a function that corrects the readiness in a Service's
+        # slices.
         self.site_nodes = frozenset[str]()
         self.correct_slices: Callable[[ServiceKey, _Slices], _Slices] | None = None
         # Decides which of the Services' ports, and of the node's other ports and routes, are private.
