@@ -7,7 +7,8 @@ steps in `writes`.
 from orchestra.apiserver.lists.lister import EncodedPage, ObjectPage
 from orchestra.apiserver.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.apiserver.store import ObjectStore
-from orchestra.apiserver.watches.object_watch import ObjectBatch, ObjectEvent, ObjectWatch
+from orchestra.apiserver.watches.events import ObjectBatch, ObjectEvent
+from orchestra.apiserver.watches.object_watch import ObjectWatch
 
 __all__ = [
     "DEFAULT_OPTIONS",

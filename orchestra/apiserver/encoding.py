@@ -16,19 +16,9 @@ from typing import Any, Generic, TypeVar
 from orchestra.base.errors import InternalError
 from orchestra.base.varint import read_varint, varint
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, SECRET, ApiObject, Kind, ObjectT
-from orchestra.objects.ownership.packing import MARK, expanded, with_expanded_fields
+from orchestra.objects.ownership.packing import MARK, expanded
 from orchestra.pb import PARSE_ERRORS
 from orchestra.store.mvcc.model import KeyValue
-
-__all__ = [
-    "ObjectDecoder",
-    "UnreadableObject",
-    "encode_for_client",
-    "encode_for_storage",
-    "name_only",
-    "with_expanded_fields",
-    "with_revision",
-]
 
 # The cache's limit, in bytes of the objects' encoded form. Decoded, they take about seven times as much.
 CACHE_BYTES = 2 << 20

@@ -21,17 +21,17 @@ from orchestra.base.errors import (
     Unavailable,
 )
 from orchestra.base.fast_frozen import fast_frozen
-from orchestra.store.kv.contract import (
+from orchestra.store.kv.contract import NotProposed, Store, StoreUnavailable
+from orchestra.store.mvcc.checks import MAX_OPERATIONS
+from orchestra.store.mvcc.errors import (
     CommandRefused,
     Compacted,
+    Corrupt,
     FutureRevision,
     LeaseNotFound,
-    NotProposed,
-    Store,
-    StoreUnavailable,
+    RequestTooLarge,
+    SpaceExceeded,
 )
-from orchestra.store.mvcc.checks import MAX_OPERATIONS
-from orchestra.store.mvcc.errors import Corrupt, RequestTooLarge, SpaceExceeded
 from orchestra.store.mvcc.model import Compare, KeyValue, Op, Range, RangeResult, Txn, TxnResult
 
 RETRY_AFTER_MS = 200

@@ -24,7 +24,8 @@ from orchestra.apiserver.defined_kinds import DefinedKinds
 from orchestra.apiserver.encoding import ObjectDecoder, encode_for_client
 from orchestra.apiserver.extension_client import ExtensionClient
 from orchestra.apiserver.guarded_store import GuardedStore
-from orchestra.apiserver.lists.lister import EncodedPage, Filter, LazilyEncoded, ObjectPage, newest_revision
+from orchestra.apiserver.lists.filters import Filter
+from orchestra.apiserver.lists.lister import EncodedPage, LazilyEncoded, ObjectPage, newest_revision
 from orchestra.apiserver.options import WriteOptions
 from orchestra.apiserver.verbs.pods import PodWriter
 from orchestra.apiserver.watches.object_watch import ObjectWatch
@@ -32,10 +33,11 @@ from orchestra.apiserver.watches.watch_cache import WatchCache
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, InternalError
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.field_selectors import FieldSelector
 from orchestra.objects.kinds import NAMESPACE, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
-from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.objects.selectors import Selector
 from orchestra.pb import autoscaling, core, meta
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Compare

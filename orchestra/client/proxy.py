@@ -19,7 +19,8 @@ from orchestra.base.system.trusted_authorities import unverified_context
 from orchestra.client.client import Client
 from orchestra.client.exchange import PIECE_BYTES, Exchange
 from orchestra.client.forward import pump
-from orchestra.client.proxy_target import keep_awake, parse_target, pod_port, service_endpoint
+from orchestra.client.proxy_target import keep_awake, pod_port, service_endpoint
+from orchestra.objects.network.proxy_targets import parse_target
 
 TIMEOUT_S: Final = 60.0
 LIMIT_BYTES: Final = 64 << 20

@@ -10,14 +10,11 @@ from orchestra.objects.network.proxy_targets import (
     SERVICE_NAME_LABEL,
     Target,
     declared_port,
-    parse_target,
     port_of_pod,
     ready_pod_ports,
 )
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import discovery
-
-__all__ = ["Target", "keep_awake", "parse_target", "pod_port", "service_endpoint"]
 
 
 async def pod_port(client: Client, namespace: str, target: Target) -> int:

@@ -12,7 +12,8 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
-from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.kv.contract import Store, StoreUnavailable
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import KeyValue, Put, Range
 

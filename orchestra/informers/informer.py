@@ -14,7 +14,8 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.encoding import UnreadableObject, name_only, with_revision
 from orchestra.apiserver.watches.coalescing import Coalescer
-from orchestra.apiserver.watches.object_watch import ObjectBatch, ObjectEvent, ObjectWatch
+from orchestra.apiserver.watches.events import ObjectBatch, ObjectEvent
+from orchestra.apiserver.watches.object_watch import ObjectWatch
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.informers.cache import DECODED_MAX, Key, ObjectCache

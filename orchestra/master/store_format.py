@@ -16,8 +16,9 @@ from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import NAMESPACE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, ClusterRanges
-from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.kv.election import LEADER_KEY, is_rollback
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Range
 from orchestra.store.mvcc.store_format import (
     FORMAT_KEY,

@@ -27,7 +27,8 @@ from orchestra.linux.machine_address import LocalVirtualIp
 from orchestra.linux.rtnetlink import Link
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
-from orchestra.store.kv.contract import Compacted, LeaseNotFound, Store, StoreUnavailable
+from orchestra.store.kv.contract import Store, StoreUnavailable
+from orchestra.store.mvcc.errors import Compacted, LeaseNotFound
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, RangeResult, Txn
 
 log = get_logger("master.virtual-ip")

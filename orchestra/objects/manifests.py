@@ -21,7 +21,7 @@ from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.validation import validate_create, warnings_of
 from orchestra.objects.kinds.resources import view_for
 from orchestra.objects.kinds.served import is_custom
-from orchestra.objects.syntax.documents import BYTES_MAX, read_documents
+from orchestra.objects.syntax.documents import read_documents
 from orchestra.objects.syntax.tree import (
     Budget,
     Document,
@@ -31,15 +31,6 @@ from orchestra.objects.syntax.tree import (
     unreadable_document,
 )
 from orchestra.pb import meta
-
-__all__ = [
-    "BYTES_MAX",
-    "InvalidObject",
-    "ManifestObject",
-    "ManifestProblem",
-    "ManifestResult",
-    "load_documents",
-]
 
 PROBLEMS_MAX = 200
 PATH_LENGTH_MAX = 512

@@ -11,22 +11,8 @@ from functools import lru_cache
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.names import label_value, qualified_name
 from orchestra.pb import meta
-
-__all__ = [
-    "EVERYTHING",
-    "NOTHING",
-    "FieldSelector",
-    "Requirement",
-    "Selector",
-    "parse_field_selector",
-    "parse_label_selector",
-    "requirement",
-    "selector_from",
-    "selector_from_map",
-]
 
 SELECTOR_LENGTH_MAX: Final = 32_768
 # Parsing a selector with more requirements would block the API server's event loop for too long.

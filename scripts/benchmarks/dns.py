@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from orchestra.client import Client
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.pb import core

@@ -5,7 +5,8 @@ from pathlib import Path
 
 from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.hosts.local.cluster import LocalCluster, descendants
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.process import descendants
 from orchestra.objects.kinds import POD, REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS
 from scripts.benchmarks import anchors

@@ -6,7 +6,8 @@ import time
 from pathlib import Path
 
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.hosts.local.cluster import LocalCluster, descendants
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.process import descendants
 from orchestra.objects.kinds import REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS
 from orchestra_agent.network.prerequisites import check_agent

@@ -22,7 +22,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from orchestra.hosts.local.cluster import descendants
+from orchestra.hosts.local.process import descendants
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import cluster_of, need_pod_network
 from scripts.benchmarks.processes import cpu_seconds, disk_bytes, exact_cpu_seconds, proportional_mb

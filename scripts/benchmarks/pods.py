@@ -10,7 +10,8 @@ from typing import Any
 from orchestra.client import Client, Credentials
 from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.addresses import free_port
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import NODE, POD, REPLICA_SET
 from orchestra.objects.pods.network import POD_NETWORK

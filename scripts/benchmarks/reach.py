@@ -12,7 +12,7 @@ from grpc import aio
 
 from orchestra.client import Client
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
 from scripts.benchmarks import anchors

@@ -19,7 +19,7 @@ import aiohttp
 
 from orchestra.client import Client, Credentials
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.hosts.local.process import LocalProcess, descendants
 from orchestra.hosts.local.readiness import is_ready
 from orchestra.objects.kinds import NODE

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from orchestra.base.errors import Invalid
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.kinds import CONTROLLER_REVISION, DAEMON_SET, POD, STATEFUL_SET, STORAGE_CLASS
 from orchestra.objects.pods.fencing import is_pinned
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL

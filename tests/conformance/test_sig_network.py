@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
 from tests.conformance.place import (
     SLEEP,

@@ -9,13 +9,16 @@ from collections.abc import Sequence
 
 import pytest
 
-from orchestra.store.kv.contract import Compacted, FutureRevision, LeaseNotFound, Store, Watch, WatchBatch
+from orchestra.store.kv.contract import Store, Watch, WatchBatch
 from orchestra.store.mvcc.checks import MAX_LEASE_TTL_SECONDS, MAX_OPERATIONS, MAX_VALUE_BYTES
 from orchestra.store.mvcc.errors import (
+    Compacted,
     DuplicateKey,
     EmptyKey,
+    FutureRevision,
     InvalidCompare,
     LeaseExists,
+    LeaseNotFound,
     LeaseTtlTooLarge,
     RequestTooLarge,
     TooManyOperations,

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import core, discovery, meta
 from orchestra_agent.agent import Agent
 from orchestra_agent.daemon.cleanup import stop_leftovers

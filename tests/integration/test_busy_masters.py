@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.hosts.local.cluster import LocalCluster, LocalProcess
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.process import LocalProcess
 from tests.integration.clusters import cluster_of
 from tests.waiting import until
 

@@ -14,7 +14,9 @@ import pytest
 from orchestra.client import Client
 from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.control.agents.health.crash_detection import TLS_SECONDS, VOUCH_SECONDS_MAX
-from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, descendants, free_port
+from orchestra.hosts.local.addresses import free_port
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.process import LocalProcess, descendants
 from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
 from orchestra.objects.pods.readiness import is_ready

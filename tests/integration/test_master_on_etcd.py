@@ -14,8 +14,8 @@ from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError, Conflict, Forbidden, NotFound, Unavailable
 from orchestra.control.controllers.custom_resources.plans import with_desired_status
 from orchestra.informers import Informer, Informers
+from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, POD
-from orchestra.objects.selectors import parse_field_selector
 from orchestra.pb import core
 from orchestra.store.kv.election import LEADER_KEY, Leader
 from orchestra.store.kv.etcd import EtcdElection, EtcdStore, election

@@ -16,7 +16,9 @@ from orchestra.base.errors import ApiError
 from orchestra.cli.main import run
 from orchestra.client import Client
 from orchestra.client.waiting.readiness import wait_for_object
-from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, free_port
+from orchestra.hosts.local.addresses import free_port
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.process import LocalProcess
 from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NODE, POD, SERVICE
 from orchestra.objects.pods.readiness import is_ready

@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.aio.prometheus import Metrics, serve_metrics
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from tests.integration.api_master import serving
 from tests.integration.test_agent import pod, running, seen, settings
 from tests.waiting import until

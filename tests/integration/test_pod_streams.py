@@ -15,7 +15,8 @@ import pytest_asyncio
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.cli import main
 from orchestra.client import Client, Exchange
-from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.addresses import free_port
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.kinds import POD
 from tests.integration.clusters import cluster_of, patient_client

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.kinds import CONFIG_MAP, POD
 from orchestra_agent.volumes.files.disk_use import disk_use
 from scripts.harness.load import ask

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.hosts.local.readiness import is_ready
 from orchestra.objects.kinds import NODE
 from scripts.installer.programs import ROOT

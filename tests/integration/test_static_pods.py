@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import core
 from orchestra_agent.pods.managers import static_pods
 from tests.integration.api_master import Master, serving

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.store.kv.contract import Compacted, NoSpace, Store, StoreUnavailable
+from orchestra.store.kv.contract import NoSpace, Store, StoreUnavailable
 from orchestra.store.kv.etcd import EtcdCompactor, EtcdStore, addresses_of
 from orchestra.store.kv.etcd import watch as watch_module
-from orchestra.store.mvcc.errors import RequestTooLarge
+from orchestra.store.mvcc.errors import Compacted, RequestTooLarge
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import DeleteRange, Event, KeyValue, Put, Range, Txn
 from orchestra.store.mvcc.retention import Retention

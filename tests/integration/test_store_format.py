@@ -6,7 +6,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import NewerFormat
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.master.embedded_backend import open_embedded
 from orchestra.master.etcd_backend import open_etcd
 from orchestra.master.membership import join

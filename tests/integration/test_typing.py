@@ -14,7 +14,7 @@ import pytest
 import pytest_asyncio
 
 from orchestra.cli import main
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_client
 from tests.integration.test_pod_streams import over, run, run_echo
 from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read

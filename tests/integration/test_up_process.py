@@ -9,7 +9,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from orchestra.hosts.local.cluster import descendants, free_port
+from orchestra.hosts.local.addresses import free_port
+from orchestra.hosts.local.process import descendants
 from orchestra.objects.kinds import NODE
 from tests.integration.clusters import PATIENT, patient_client
 from tests.needs import needs_root

@@ -4,7 +4,8 @@ import json
 import shutil
 from pathlib import Path
 
-from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.addresses import free_port
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes.matching import CONFIRMING_PATCH, UNCONFIRMED

@@ -23,7 +23,8 @@ from orchestra.base.errors import (
     PreconditionFailed,
 )
 from orchestra.client import Client, CommandResult, Exchange, ObjectList, Output, PortForward, WatchEvent
-from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.addresses import free_port
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import POD
 from orchestra.pb import api_v1_pb2, api_v1_pb2_grpc, apps, autoscaling, core, meta
 from tests.integration.test_pod_streams import ECHO

@@ -23,14 +23,8 @@ from orchestra.aio.http2.sending import Sender
 from orchestra.aio.http2.stream import (
     CLOSED,
     DATA,
-    DRAINED,
-    GOING_AWAY,
     HEADERS,
-    PING_DELAYED,
-    PONG,
-    READY,
     RESET,
-    WRITABLE,
     Event,
     Http2Stream,
 )
@@ -441,20 +435,3 @@ def _without_padding(payload: bytes) -> bytes:
     if not payload or payload[0] >= len(payload):
         raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "padding longer than its frame")
     return payload[1 : len(payload) - payload[0]]
-
-
-__all__ = (
-    "CLOSED",
-    "DATA",
-    "DRAINED",
-    "GOING_AWAY",
-    "HEADERS",
-    "PING_DELAYED",
-    "PONG",
-    "READY",
-    "RESET",
-    "WRITABLE",
-    "Event",
-    "Http2Connection",
-    "Http2Stream",
-)  # fmt: skip

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from orchestra.aio.http2.connection import DATA, HEADERS, WRITABLE, Http2Connection, Http2Stream
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import Http2Error
 from orchestra.aio.http2.grpc.headers import (
     ResponseHeaders,
@@ -22,6 +22,7 @@ from orchestra.aio.http2.grpc.message_buffer import MessageBuffer
 from orchestra.aio.http2.grpc.messages import PREFIX, BadMessage
 from orchestra.aio.http2.grpc.metadata import Metadata
 from orchestra.aio.http2.grpc.status import Code
+from orchestra.aio.http2.stream import DATA, HEADERS, WRITABLE, Http2Stream
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, FAILOVER_KEEPALIVE, RESPONSE_BYTES_MAX
 from orchestra.aio.rpc.local_socket import connect_offered, offer_in

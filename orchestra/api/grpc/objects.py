@@ -31,7 +31,6 @@ from orchestra.api.requests.objects import (
 )
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
 from orchestra.apiserver import ObjectBatch, ObjectStore
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.apiserver.verbs.patching import parse_patch
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest
@@ -41,6 +40,7 @@ from orchestra.objects.envelopes import envelope
 from orchestra.objects.kinds import POD, ApiObject, Kind, kind_named, wrap
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta, policy

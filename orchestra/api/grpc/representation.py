@@ -13,7 +13,6 @@ from typing import Any, Final
 
 from orchestra.api.grpc import wire
 from orchestra.apiserver import ObjectEvent, WriteOptions
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.base.errors import BadRequest, invalid
 from orchestra.objects.envelopes import envelope
 from orchestra.objects.generic.defaults import with_defaults
@@ -32,6 +31,7 @@ from orchestra.objects.kinds import (
     unwrap,
 )
 from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER
 

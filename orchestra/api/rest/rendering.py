@@ -23,7 +23,6 @@ from orchestra.api.rest.formats import (
     ResponseFormat,
 )
 from orchestra.api.rest.terraform import without_hidden_annotations
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.apiserver.lists.lister import max_encoded_length
 from orchestra.base import large_json
 from orchestra.base.clock import Clock
@@ -33,6 +32,7 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.generic.table import column_definitions, rows
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject
 from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.pb import meta
 
 if TYPE_CHECKING:

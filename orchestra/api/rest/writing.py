@@ -25,11 +25,11 @@ from orchestra.api.rest.rendering import ObjectRenderer, simple_table
 from orchestra.api.rest.status import invalid_options, success_status
 from orchestra.api.rest.terraform import hidden_annotations
 from orchestra.apiserver import ObjectStore, WriteOptions
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.apiserver.scaling import scale_of
 from orchestra.base.errors import BadRequest, Violation, invalid
 from orchestra.base.steps import batches_by_weight
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.printers.ages import age
 from orchestra.pb import meta
 from orchestra.security.access.calls import CALLER

@@ -21,6 +21,7 @@ from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.custom import CustomVersion, rules
 from orchestra.objects.generic import lifecycle, requests
+from orchestra.objects.generic.deletion import is_ready_for_removal
 from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from orchestra.objects.ownership import recording
 from orchestra.pb.custom import CustomObject
@@ -191,7 +192,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
             wanted.schemaHash = old.schemaHash
             self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
-        self.removes = lifecycle.is_ready_for_removal(self.obj)
+        self.removes = is_ready_for_removal(self.obj)
         return not _is_same(self.obj, old) or (not self.is_verbatim and self._is_outdated)
 
     @property

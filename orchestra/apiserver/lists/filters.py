@@ -15,8 +15,9 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.apiserver.encoding import ObjectDecoder
 from orchestra.base.varint import varint
 from orchestra.objects.codec.excerpts import excerpter
+from orchestra.objects.field_selectors import FieldSelector
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT_co
-from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.objects.selectors import Selector
 from orchestra.pb import PARSE_ERRORS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue

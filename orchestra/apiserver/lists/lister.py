@@ -19,17 +19,6 @@ from orchestra.base.steps import batches_by_weight
 from orchestra.objects.kinds import POD, Kind, ObjectT, ObjectT_co
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
 
-__all__ = [
-    "CHUNK_KEYS",
-    "EncodedPage",
-    "Filter",
-    "LazilyEncoded",
-    "ObjectLister",
-    "ObjectPage",
-    "newest_revision",
-    "wait_for_revision",
-]
-
 # A page is read in chunks of this many keys. With selectors, the chunks grow up to a limit.
 CHUNK_KEYS = 500
 _CHUNK_KEYS_MAX = 16_000

@@ -17,7 +17,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects.codec.excerpts import excerpter
 from orchestra.objects.kinds import POD
 from orchestra.pb import PARSE_ERRORS, core
-from orchestra.store.kv.contract import Compacted
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.model import EventType, KeyValue, Range
 
 log = get_logger("store.objects")

@@ -5,17 +5,18 @@ from operator import attrgetter
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.apiserver.lists.continue_tokens import ListPosition, read_token
-from orchestra.apiserver.lists.lister import EncodedPage, Filter, LazilyEncoded, ObjectLister
+from orchestra.apiserver.lists.filters import Filter
+from orchestra.apiserver.lists.lister import EncodedPage, LazilyEncoded, ObjectLister
 from orchestra.apiserver.store import ObjectStore
 from orchestra.base.errors import NotFound
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.kinds import LEASE, NODE, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.nodes import LEASE_NAMESPACE
 from orchestra.objects.nodes.leases import NodeLease, lease_of
-from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.objects.selectors import Selector
 from orchestra.store.mvcc.model import KeyValue
 
 

@@ -19,10 +19,11 @@ from orchestra.apiserver.store import ObjectStore
 from orchestra.apiserver.watches.events import ChangeType, ObjectBatch, ObjectEvent
 from orchestra.apiserver.watches.object_watch import ObjectWatch
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.field_selectors import FieldSelector
 from orchestra.objects.kinds import LEASE, NODE
 from orchestra.objects.nodes import LEASE_NAMESPACE
 from orchestra.objects.nodes.leases import RENEW_INTERVAL_NS, NodeLease, lease_of
-from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.objects.selectors import Selector
 
 _RENEWALS_PER_BATCH: Final = 500
 

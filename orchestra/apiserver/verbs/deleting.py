@@ -6,7 +6,8 @@ from collections.abc import Awaitable, Callable
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.apiserver.encoding import ObjectDecoder, UnreadableObject, name_only
 from orchestra.apiserver.guarded_store import GuardedStore
-from orchestra.apiserver.lists.lister import Filter, ObjectLister
+from orchestra.apiserver.lists.filters import Filter
+from orchestra.apiserver.lists.lister import ObjectLister
 from orchestra.apiserver.writes.commit import conflict_error
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import Kind, ObjectT

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.apiserver.encoding import ObjectDecoder
 from orchestra.apiserver.guarded_store import GuardedStore
-from orchestra.apiserver.lists.lister import Filter, ObjectLister
+from orchestra.apiserver.lists.filters import Filter
+from orchestra.apiserver.lists.lister import ObjectLister
 from orchestra.apiserver.options import WriteOptions
 from orchestra.apiserver.reservations import (
     NO_RESERVATIONS,

@@ -3,7 +3,6 @@
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, cast
 
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.apiserver.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.apiserver.scaling import check_scalable, scale_of, with_scale
 from orchestra.base import large_json
@@ -27,6 +26,7 @@ from orchestra.objects.generic.requests import check_same_name, wrong_kind
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.ownership.recording import with_explicit_reset
 from orchestra.objects.patches import (
     json_patch,

@@ -28,7 +28,8 @@ from orchestra.apiserver.defined_kinds import DefinedKinds
 from orchestra.apiserver.encoding import ObjectDecoder, UnreadableObject, encode_for_storage
 from orchestra.apiserver.extension_client import ExtensionClient
 from orchestra.apiserver.guarded_store import GuardedStore
-from orchestra.apiserver.lists.lister import Filter, ObjectLister
+from orchestra.apiserver.lists.filters import Filter
+from orchestra.apiserver.lists.lister import ObjectLister
 from orchestra.apiserver.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.apiserver.reservations import ReservationSet
 from orchestra.apiserver.verbs import deleting, patching
@@ -42,11 +43,12 @@ from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.copying import copy_of
+from orchestra.objects.field_selectors import FieldSelector
 from orchestra.objects.generic import lifecycle, requests
 from orchestra.objects.kinds import EVENT, SERVICE, ApiObject, Kind, ObjectT, api_version_of, kind_of
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
-from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.objects.selectors import Selector
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import autoscaling, core, meta
 

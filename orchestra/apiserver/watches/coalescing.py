@@ -8,7 +8,8 @@ created and when it is bound to a node.
 import asyncio
 from typing import Final
 
-from orchestra.apiserver.watches.object_watch import ObjectBatch, ObjectEvent, ObjectWatch
+from orchestra.apiserver.watches.events import ObjectBatch, ObjectEvent
+from orchestra.apiserver.watches.object_watch import ObjectWatch
 from orchestra.base.clock import Clock
 from orchestra.base.token_bucket import TokenBucketLimiter
 from orchestra.base.units import NS_PER_SECOND

@@ -18,14 +18,13 @@ from orchestra.apiserver.encoding import ObjectDecoder
 from orchestra.apiserver.guarded_store import GuardedStore, as_api_errors
 from orchestra.apiserver.lists.filters import BulkFilter, Filter
 from orchestra.apiserver.lists.lister import CHUNK_KEYS, newest_revision, wait_for_revision
-from orchestra.apiserver.watches.events import BATCH_BYTES, EventFactory, ObjectBatch, ObjectEvent, weight_of
+from orchestra.apiserver.watches.events import BATCH_BYTES, EventFactory, ObjectBatch, weight_of
 from orchestra.apiserver.watches.watch_cache import BOOKMARK_EVENTS, Cursor, WatchCache
 from orchestra.base.errors import Expired
 from orchestra.objects.kinds import ObjectT_co
-from orchestra.store.kv.contract import Compacted, Watch
+from orchestra.store.kv.contract import Watch
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.model import Event, KeyValue, Range
-
-__all__ = ["BOOKMARK_EVENTS", "ObjectBatch", "ObjectEvent", "ObjectWatch"]
 
 
 class ObjectWatch(Generic[ObjectT_co]):

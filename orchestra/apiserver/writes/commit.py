@@ -27,8 +27,8 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind, ObjectT_co
 from orchestra.objects.strategies.strategy import strategy_of
-from orchestra.store.kv.contract import LeaseNotFound
 from orchestra.store.mvcc.checks import MAX_VALUE_BYTES
+from orchestra.store.mvcc.errors import LeaseNotFound
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, KeyValue, Op, Put
 
 # Negative placeholder revisions for pending writes. Decoded objects are cached by revision in one cache for

@@ -14,6 +14,7 @@ from orchestra.apiserver.writes.commit import Committer, WriteConflict, Written
 from orchestra.base.errors import ApiError, InternalError, Invalid, Violation, invalid
 from orchestra.objects.generic import lifecycle, requests
 from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.deletion import is_ready_for_removal, plan_delete
 from orchestra.objects.generic.validation import (
     status_warnings_of,
     validate_as_sent,
@@ -166,7 +167,7 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
         if subresource and self.write_options.subresource_writes_metadata:
             requests.write_metadata(self.obj, wanted.metadata, subresource)
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
-        self.removes = lifecycle.is_ready_for_removal(self.obj)
+        self.removes = is_ready_for_removal(self.obj)
         return bool(self.obj != old)
 
     def violations(self) -> list[Violation]:
@@ -198,7 +199,7 @@ class PhaseChangeWrite(UpdateWrite[ObjectT_co]):
         strategy_of(self.kind).prepare_status_update(self.obj, self.old)
         if self.packed_managed_fields != packing.pack_of(self.old.metadata):
             recording.attach_pack(self.obj, self.old, self.packed_managed_fields or b"")
-        self.removes = lifecycle.is_ready_for_removal(self.obj)
+        self.removes = is_ready_for_removal(self.obj)
         return True
 
 
@@ -238,7 +239,7 @@ class DeleteWrite(WriteRequest[ObjectT_co]):
 
     def prepare(self, now_ns: int) -> bool:
         options = requests.delete_options(self.old, self.delete_options, self.write_options.warn)
-        plan = lifecycle.plan_delete(self.obj, options, now_ns)
+        plan = plan_delete(self.obj, options, now_ns)
         self.removes = plan.remove
         self.obj = plan.updated or self.obj
         return plan.remove or self.obj != self.old

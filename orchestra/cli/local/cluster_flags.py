@@ -24,7 +24,8 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.session import Session
 from orchestra.client.context_writing import write_file
-from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
+from orchestra.hosts.local.addresses import DEFAULT_PORT, MASTERS_MAX
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.records import FLAGS_FILE
 
 # The value of each flag that was given, as on a command line, by the flag's name: {"agents": "1"}.

@@ -13,7 +13,8 @@ from orchestra.base.errors import Reported, UsageError
 from orchestra.cli.resources.sources import KUSTOMIZATION_PREFIX, reject_templates
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, ApiObject, kind_of
-from orchestra.objects.manifests import BYTES_MAX, InvalidObject, ManifestObject, load_documents
+from orchestra.objects.manifests import InvalidObject, ManifestObject, load_documents
+from orchestra.objects.syntax.documents import BYTES_MAX
 
 _STRICT = ("strict", "true")
 _LENIENT = ("warn", "ignore", "false")

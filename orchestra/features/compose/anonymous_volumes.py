@@ -5,9 +5,10 @@ A detached claim keeps its data, under an identity that no conversion asks for. 
 
 from collections.abc import Collection, Iterable
 
-from orchestra.features.compose.conversion.labels import PROJECT_LABEL, label_value
+from orchestra.features.compose.conversion.labels import label_value
 from orchestra.features.compose.requests import with_annotations
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.workloads.replica_claims import IDENTITY, LEFT_BY_DOWN, anonymous_volume_of
 from orchestra.pb import storage
 

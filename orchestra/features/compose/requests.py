@@ -8,12 +8,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.features.compose.containers import ONE_OFF_LABEL, ServiceContainer, list_containers
-from orchestra.features.compose.conversion.labels import (
-    CONTAINERS,
-    PROJECT_LABEL,
-    SERVICE_LABEL,
-    containers_of,
-)
+from orchestra.features.compose.conversion.labels import CONTAINERS, containers_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject
@@ -31,6 +26,7 @@ from orchestra.objects.pods.phases import (
     STOPPED_CONTAINERS,
     requested_state,
 )
+from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.pb import batch, core
 
 # The labels that the API server adds to a Job's template, and that belong to that one Job.

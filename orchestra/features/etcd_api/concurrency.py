@@ -14,7 +14,8 @@ from typing import Final
 from orchestra.aio.rpc.contract import Code
 from orchestra.features.etcd_api.errors import EtcdError, RpcStatus, status_of
 from orchestra.features.etcd_api.lease import RandomBits, new_lease_id
-from orchestra.store.kv.contract import CommandRefused, Store, StoreUnavailable
+from orchestra.store.kv.contract import Store, StoreUnavailable
+from orchestra.store.mvcc.errors import CommandRefused
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import (
     Compare,

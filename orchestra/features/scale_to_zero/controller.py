@@ -34,7 +34,7 @@ from orchestra.control.controllers.network.sleeping_workloads import (
     idle_ns_of,
 )
 from orchestra.control.controllers.node.plans.lifecycle import RESTARTING
-from orchestra.control.controllers.plans.pods import is_active, is_ready
+from orchestra.control.controllers.plans.pods import is_active
 from orchestra.features.scale_to_zero import plans
 from orchestra.features.scale_to_zero.idle_surveys import IdleSurveys
 from orchestra.features.scale_to_zero.plans import SleepAction, SleepObserved, SleepState
@@ -52,6 +52,7 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.kinds.families import ScalableObject, WebhookConfigurationLike
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, wake, waking_replicas
 from orchestra.pb import apps, core, discovery

@@ -26,19 +26,15 @@ from orchestra.base.system.portability import try_lock
 from orchestra.hosts.local.addresses import (
     DEFAULT_PORT,
     ETCD_PORT,
-    MASTERS_MAX,
     PEER_PORT,
     AddressBlock,
     api_addresses,
     balancer_address,
-    free_port,
     reserve_for_masters,
 )
 from orchestra.hosts.local.process import LocalProcess, descendants
 from orchestra.hosts.local.records import LOCK_FILE
 from orchestra.hosts.local.temporary import TEMPORARY_PREFIX, remove_temporary
-
-__all__ = ["DEFAULT_PORT", "MASTERS_MAX", "LocalCluster", "LocalProcess", "descendants", "free_port"]
 
 log = get_logger("up")
 

@@ -18,12 +18,6 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec.zero_values import keep_representation, same
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.generic.defaults import with_defaults
-from orchestra.objects.generic.deletion import (
-    DeletePlan,
-    check_preconditions,
-    is_ready_for_removal,
-    plan_delete,
-)
 from orchestra.objects.kinds import POD, Kind, ObjectT, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.times import time_from_ns
@@ -34,20 +28,6 @@ from orchestra.pb import core, meta
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ObjectWithStatus
 
-__all__ = [
-    "DeletePlan",
-    "check_has_subresource",
-    "check_preconditions",
-    "check_same_object",
-    "generate_name",
-    "has_spec",
-    "is_ready_for_removal",
-    "plan_delete",
-    "prepare_binding",
-    "prepare_create",
-    "prepare_update",
-    "random_suffix",
-]
 
 NAMESPACE_DEFAULT = "default"
 

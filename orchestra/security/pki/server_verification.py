@@ -13,10 +13,8 @@ from orchestra.base.go_x509.certificate import Certificate, parse_certificate
 from orchestra.base.go_x509.chains import verify
 from orchestra.base.go_x509.constraints import Untrusted
 from orchestra.base.go_x509.der import Malformed
-from orchestra.base.go_x509.pem import encoded_certificates, read_bundle
+from orchestra.base.go_x509.pem import encoded_certificates
 from orchestra.base.go_x509.signatures import RSA_BITS_MIN
-
-__all__ = ["Untrusted", "read_bundle", "verify_server"]
 
 _RSA_BITS_MAX: Final = 8192
 

@@ -12,21 +12,7 @@ from types import TracebackType
 from typing import Protocol, Self
 
 from orchestra.base.errors import OrchestraError
-from orchestra.store.mvcc.errors import CommandRefused, Compacted, FutureRevision, LeaseNotFound
 from orchestra.store.mvcc.model import Event, Range, RangeResult, Txn, TxnResult
-
-__all__ = [
-    "CommandRefused",
-    "Compacted",
-    "FutureRevision",
-    "LeaseNotFound",
-    "NoSpace",
-    "NotProposed",
-    "Store",
-    "StoreUnavailable",
-    "Watch",
-    "WatchBatch",
-]
 
 
 class StoreUnavailable(OrchestraError):

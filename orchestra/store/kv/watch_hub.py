@@ -14,7 +14,8 @@ from types import TracebackType
 from typing import Protocol, Self
 
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.store.kv.contract import Compacted, StoreUnavailable, WatchBatch
+from orchestra.store.kv.contract import StoreUnavailable, WatchBatch
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.history import EventHistory
 from orchestra.store.mvcc.keyindex import in_range, prefix_end
 from orchestra.store.mvcc.model import Event

@@ -11,7 +11,8 @@ from pathlib import Path
 
 from orchestra.base.errors import ApiError
 from orchestra.client import Client, Credentials
-from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.addresses import free_port
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.security.auth.model import SUPERUSERS
 from scripts.benchmarks.scale.agents import Agents, simulated_agents
 from scripts.benchmarks.scale.api import Api, connect

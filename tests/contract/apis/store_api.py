@@ -5,7 +5,8 @@ from contextlib import aclosing, asynccontextmanager
 
 from orchestra.apiserver import ObjectStore, ObjectWatch
 from orchestra.client.types import ObjectList, WatchEvent
-from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import meta
 from tests.contract.apis.object_api import ObjectApi
 

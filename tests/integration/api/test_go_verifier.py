@@ -11,8 +11,9 @@ from collections import Counter
 
 import pytest
 
-from orchestra.base.go_x509.pem import bundle_problem
-from orchestra.security.pki.server_verification import Untrusted, read_bundle, verify_server
+from orchestra.base.go_x509.constraints import Untrusted
+from orchestra.base.go_x509.pem import bundle_problem, read_bundle
+from orchestra.security.pki.server_verification import verify_server
 from tests.generated_chains import NOW, Case, Generator, pem
 from tests.integration.installed_tools import program
 

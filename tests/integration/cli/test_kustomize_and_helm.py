@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from tests.integration.clusters import PATIENT
 from tests.needs import needs

@@ -16,7 +16,8 @@ from orchestra.aio.rpc.server import RpcServer
 from orchestra.base import errors
 from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.client import Client, CommandResult, Credentials, SyncClient, proxy_request, sync_proxy_request
-from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.addresses import free_port
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb import core
 from orchestra.security.pki.certificates import issue_certificate, reproducible_authority

@@ -3,7 +3,7 @@
 import re
 from collections import Counter
 
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from scripts.installer.programs import ROOT
 from tests.integration.kubernetes.real_kubernetes import Programs
 from tests.needs import needs

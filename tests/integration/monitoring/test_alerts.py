@@ -18,7 +18,7 @@ import pytest
 
 from orchestra.cli.flags import GLOBAL_FLAGS, parse
 from orchestra.cli.main import find_command
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from tests.integration.monitoring.shipped import (
     CLAIM,
     DISK,

@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.network.published_ports import HOST_PORTS_CLASS
 from orchestra.pb.faults_v1_pb2 import ProbeTarget
 from scripts.harness.network import run_ip

@@ -13,7 +13,7 @@ from urllib.parse import SplitResult, urlsplit
 import aiohttp
 import pytest
 
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from scripts.harness.load import Caller
 from tests.integration.clusters import PATIENT
 from tests.integration.examples import EXAMPLES

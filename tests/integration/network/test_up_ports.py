@@ -16,7 +16,7 @@ import pytest_asyncio
 import yaml
 
 from orchestra.client import Client
-from orchestra.hosts.local.cluster import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.kinds import DAEMON_SET, NETWORK_POLICY, NODE, POD, SERVICE
 from tests.integration.clusters import PATIENT, patient_client
 from tests.integration.network import node_server

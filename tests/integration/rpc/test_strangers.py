@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
-from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2 import frames
 from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.grpc import headers
 from orchestra.aio.http2.grpc.status import Code
+from orchestra.aio.http2.stream import DATA, GOING_AWAY, HEADERS, PONG, READY
 from orchestra.aio.rpc.contract import CallError, Method
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.native import sockets
@@ -101,7 +101,7 @@ async def test_who_floods_is_disconnected_and_nobody_else(flood: bytes) -> None:
     ):
         call = channel.unary_unary(PATH)
         sending = asyncio.create_task(stranger.flood(flood))
-        listening = asyncio.create_task(stranger.hears(http2.GOING_AWAY))
+        listening = asyncio.create_task(stranger.hears(GOING_AWAY))
         while not listening.done():
             assert await call(b"meanwhile") == b"meanwhile"
         sending.cancel()
@@ -128,21 +128,21 @@ async def test_requests_without_end_leave_room_for_others(monkeypatch: pytest.Mo
 
 async def status(stranger: Stranger) -> Code:
     """How the next call without a response ends."""
-    return headers.Trailers((await stranger.hears(http2.HEADERS)).fields, first=True).code
+    return headers.Trailers((await stranger.hears(HEADERS)).fields, first=True).code
 
 
 async def test_a_server_that_stops_answers_what_was_on_its_way() -> None:
     async with serving() as (server, port), connected(port) as stranger:
-        await stranger.hears(http2.READY)
+        await stranger.hears(READY)
         stream = stranger.end.sender.open()
         stranger.end.sender.send_headers(stream, HEAD)
         stranger.end.sender.send_data(stream, b"\0\0\0\0\x02hi", end=True)
         request = stranger.end.sender.take_output()
         stopping = asyncio.create_task(server.stop(20))
-        last, code, _ = await stranger.hears(http2.GOING_AWAY)
+        last, code, _ = await stranger.hears(GOING_AWAY)
         assert (last, code) == (frames.STREAM_ID_MAX, ErrorCode.NO_ERROR)
         stranger.send(request)
-        assert await stranger.hears(http2.DATA) == b"\0\0\0\0\x02hi"
+        assert await stranger.hears(DATA) == b"\0\0\0\0\x02hi"
         await stopping
 
 
@@ -157,7 +157,7 @@ async def test_a_burst_of_requests_is_served_in_turns(monkeypatch: pytest.Monkey
         # Read in one turn, all but 100 of them would be refused as too many calls.
         codes = []
         while len(codes) < 2000:
-            fields = dict((await stranger.hears(http2.HEADERS)).fields)
+            fields = dict((await stranger.hears(HEADERS)).fields)
             codes += fields.get(b"grpc-status", b"").split()
         assert set(codes) == {b"0"}
 
@@ -207,7 +207,7 @@ async def test_each_of_several_pings_in_a_row_is_answered() -> None:
     async with serving() as (_, port), connected(port) as stranger:
         for payload in (b"1" * 8, b"2" * 8, b"3" * 8):
             stranger.end.control.ping(payload)
-            assert await stranger.hears(http2.PONG) == payload
+            assert await stranger.hears(PONG) == payload
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,8 @@ import random
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, TypeVar
 
-from orchestra.store.kv.contract import Compacted, LeaseNotFound, Store, StoreUnavailable
-from orchestra.store.mvcc.errors import CommandRefused
+from orchestra.store.kv.contract import Store, StoreUnavailable
+from orchestra.store.mvcc.errors import CommandRefused, Compacted, LeaseNotFound
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range, Txn
 from tests.simulation.group.watches import Watched
 

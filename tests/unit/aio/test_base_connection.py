@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from orchestra.aio.http2.connection import Event
 from orchestra.aio.http2.limits import Http2Limits
+from orchestra.aio.http2.stream import Event
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.native.http2.base_connection import BaseConnection
 from tests.virtual_loop import run

@@ -22,8 +22,14 @@ from orchestra.base.errors import (
 )
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, NODE, POD, SERVICE
 from orchestra.pb import core, meta
-from orchestra.store.kv.contract import Compacted, FutureRevision, LeaseNotFound, StoreUnavailable
-from orchestra.store.mvcc.errors import DuplicateKey, RequestTooLarge
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.mvcc.errors import (
+    Compacted,
+    DuplicateKey,
+    FutureRevision,
+    LeaseNotFound,
+    RequestTooLarge,
+)
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore

@@ -8,7 +8,8 @@ from google.protobuf.message import Message
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
-from orchestra.objects.generic.lifecycle import plan_delete, prepare_create, prepare_update
+from orchestra.objects.generic.deletion import plan_delete
+from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
 from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from orchestra.objects.kinds import KINDS, Kind
 

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.base.errors import BadRequest, PreconditionFailed
-from orchestra.objects.generic.lifecycle import DeletePlan, is_ready_for_removal, plan_delete
+from orchestra.objects.generic.deletion import DeletePlan, is_ready_for_removal, plan_delete
 from orchestra.pb import apps, core, meta
 
 NOW_NS = 1_800_000_000_123_456_789

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.selectors import FieldSelector, parse_field_selector
+from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.pb import core, meta
 
 POD = core.Pod(

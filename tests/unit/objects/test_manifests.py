@@ -7,7 +7,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from orchestra.objects.manifests import BYTES_MAX, load_documents
+from orchestra.objects.manifests import load_documents
+from orchestra.objects.syntax.documents import BYTES_MAX
 from orchestra.pb import apps, core
 
 TESTDATA = Path(__file__).parents[2] / "testdata" / "manifests"

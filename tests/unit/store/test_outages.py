@@ -8,9 +8,10 @@ import pytest
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.encoding import ObjectDecoder
 from orchestra.apiserver.guarded_store import GuardedStore
-from orchestra.apiserver.lists.lister import Filter
+from orchestra.apiserver.lists.filters import Filter
 from orchestra.apiserver.recorder import EventRecorder
-from orchestra.apiserver.watches.object_watch import BOOKMARK_EVENTS, ObjectWatch
+from orchestra.apiserver.watches.object_watch import ObjectWatch
+from orchestra.apiserver.watches.watch_cache import BOOKMARK_EVENTS
 from orchestra.base.errors import BadRequest, DeadlineExceeded, InternalError, Unavailable
 from orchestra.informers import Informer, Informers
 from orchestra.objects.kinds import NODE, POD

@@ -33,8 +33,9 @@ from orchestra_agent.features.ingress.endpoints import (
 )
 from orchestra_agent.features.ingress.haproxy.desired import DesiredConfig, RequestCounters
 from orchestra_agent.features.ingress.haproxy.exposure import private_sources
-from orchestra_agent.features.ingress.haproxy.proxy import HAProxyController, ProxyError
+from orchestra_agent.features.ingress.haproxy.proxy import HAProxyController
 from orchestra_agent.features.ingress.haproxy.request_log.follower import RecordFollower
+from orchestra_agent.features.ingress.haproxy.sockets import ProxyError
 from orchestra_agent.features.ingress.listening import ListeningPorts, listeners
 from orchestra_agent.features.ingress.monitoring.monitor import RouteMonitor
 from orchestra_agent.features.ingress.pod import ProxyPod

@@ -30,7 +30,7 @@ from orchestra_agent.masters.session.connections import (
     MasterDialer,
     WaitUntilSilent,
 )
-from orchestra_agent.masters.session.handler import SessionHandler as SessionHandler
+from orchestra_agent.masters.session.handler import SessionHandler
 from orchestra_agent.masters.session.master_choice import MasterChooser
 from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.masters.session.registration import Registration

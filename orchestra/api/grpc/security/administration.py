@@ -28,7 +28,7 @@ from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.keyring import trust as trusts
 from orchestra.security.auth.tokens import JoinString
 from orchestra.security.pki.keys import load_public_key, public_key_of
-from orchestra.store.kv.contract import Compacted
+from orchestra.store.mvcc.errors import Compacted
 
 # The method `Secure` encrypts up to this many leftover Secrets before it responds. If there are more, it
 # leaves them all to a background task of the leader.

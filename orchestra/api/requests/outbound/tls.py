@@ -17,8 +17,9 @@ from orchestra.aio.rpc.native.certificates import load_certificate
 from orchestra.api.requests.tunnel import ByteStream, TlsTunnel
 from orchestra.apiserver.extension_client import ExtensionServer, FailureCause, RemoteError
 from orchestra.base.go_x509.certificate import Certificate
-from orchestra.base.go_x509.pem import bundle_problem
-from orchestra.security.pki.server_verification import Untrusted, read_bundle, verify_server
+from orchestra.base.go_x509.constraints import Untrusted
+from orchestra.base.go_x509.pem import bundle_problem, read_bundle
+from orchestra.security.pki.server_verification import verify_server
 
 
 class TlsClient:

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.apiserver.admission.contract import CREATE, UPDATE, Request, run_pure_for_kind
 from orchestra.apiserver.admission.lookups import LookupCache, LookupPlugin
-from orchestra.apiserver.lists.lister import Filter, ObjectLister
+from orchestra.apiserver.lists.filters import Filter
+from orchestra.apiserver.lists.lister import ObjectLister
 from orchestra.apiserver.reservations import Reservation, ReservationSet, object_update_reservation
 from orchestra.base.clock import Clock
 from orchestra.base.errors import forbidden

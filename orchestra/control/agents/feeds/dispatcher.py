@@ -25,7 +25,6 @@ from orchestra.control.agents.feeds.volumes import VolumeFeed
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.network.plans.service_selectors import ServiceSelectorIndex
-from orchestra.control.controllers.plans import pods as pod_plans
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.informers import BY_NODE, Informer, Informers, latest
 from orchestra.objects.kinds import (
@@ -39,6 +38,7 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
+from orchestra.objects.pods import readiness
 from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
 from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.pods.token_volume import for_agent
@@ -242,7 +242,7 @@ class ObjectFeed:
         ready, a Service selects it, and no slice lists it yet as either ready or terminating.
         """
         uid = pod.metadata.uid
-        if self._drain_notifier.drains.is_listed(uid) or not pod_plans.is_ready(pod) or not pod.status.podIP:
+        if self._drain_notifier.drains.is_listed(uid) or not readiness.is_ready(pod) or not pod.status.podIP:
             return False
         if self._slices.by_index(_BY_TERMINATING_POD, uid):
             return False

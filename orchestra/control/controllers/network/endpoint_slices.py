@@ -48,10 +48,11 @@ from orchestra.control.controllers.network.plans.endpoint_slices import (
 )
 from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
 from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
-from orchestra.control.controllers.plans.pods import is_deleting, is_ready
+from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.informers import BY_NODE, Informer, latest
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
 from orchestra.objects.pods.network import ZONE_LABEL
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import NOTHING, selector_from_map
 from orchestra.pb import core, discovery
 

@@ -8,7 +8,7 @@ from orchestra.control.controllers.plans.ownership import OwnershipPlan, control
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED, PREDECESSORS, STOPPED_CONTAINERS
-from orchestra.objects.pods.readiness import is_ready as is_ready
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.temporary_replicas import replaceable_condition
 from orchestra.objects.times import ns_of
 from orchestra.pb import core

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
-from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.pods.lifecycle.requests import is_stop_requested
 from orchestra.objects.pods.lifecycle.states import is_starting_on_request, is_stopped, last_exit_of
 from orchestra.objects.pods.phases import STOPPED_REASON
-from orchestra.objects.pods.readiness import HEALTH_CONDITION_PREFIX, UNHEALTHY
+from orchestra.objects.pods.readiness import HEALTH_CONDITION_PREFIX, UNHEALTHY, is_ready
 from orchestra.objects.pods.start_order import COMPLETED, HEALTHY, STARTED
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, hash_of, oldest_first

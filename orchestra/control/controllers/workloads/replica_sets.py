@@ -26,7 +26,7 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.status_throttle import StatusThrottle
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating
 from orchestra.control.controllers.plans.ownership import controller_of
-from orchestra.control.controllers.plans.pods import is_active, is_ready, is_relevant_pod_change
+from orchestra.control.controllers.plans.pods import is_active, is_relevant_pod_change
 from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff, replica_sets
@@ -41,6 +41,7 @@ from orchestra.informers import BY_CONTROLLER, Informer, controller_uids
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, REPLICATION_CONTROLLER, Kind
 from orchestra.objects.kinds.families import ReplicaSetLike
 from orchestra.objects.pods.labels import TOPOLOGY_LABELS, labels_of
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
 

@@ -28,7 +28,6 @@ from orchestra.control.controllers.plans.pods import (
     PodActions,
     is_active,
     is_deleting,
-    is_ready,
     is_relevant_pod_change,
 )
 from orchestra.control.controllers.workloads.backoff import PodBackoff
@@ -41,6 +40,7 @@ from orchestra.control.controllers.workloads.pod_control import PodChanges, PodC
 from orchestra.control.controllers.workloads.stateful_set_claims import StatefulSetClaims
 from orchestra.informers.change_detection import NO_PART
 from orchestra.objects.kinds import NODE, POD, STATEFUL_SET
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads.stateful_sets import split_ordinal
 from orchestra.pb import apps, core
 

@@ -20,9 +20,9 @@ from orchestra.features.backups.control.ledger import entries, turns
 from orchestra.features.backups.control.restic import layout
 from orchestra.features.backups.control.restic.repository import OnProgress
 from orchestra.features.backups.control.restic.saving import ResticBackup
-from orchestra.features.backups.model.inventory import INVENTORY_KINDS, DataSource, data_sources
+from orchestra.features.backups.model.inventory import INVENTORY_KINDS, data_sources
 from orchestra.objects.printers.ages import human_duration
-from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.backups import DataSource, SavedVolume
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, Source
 from orchestra.pb.restic_v1_pb2 import Progress
 from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveWriter, snapshot_length

@@ -16,8 +16,6 @@ from orchestra.objects.volumes import MOUNT_POD
 from orchestra.objects.volumes.backups import DataSource, PodUse
 from orchestra.pb import apps, batch, core
 
-__all__ = ["INVENTORY_KINDS", "DataSource", "data_sources", "first_pods", "is_placed"]
-
 WORKLOAD_KINDS: Final[tuple[Kind, ...]] = (
     kinds.DEPLOYMENT,
     kinds.STATEFUL_SET,

@@ -11,7 +11,8 @@ from typing import Final
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS
 from orchestra.pb.faults_v1_holders_pb2 import Records
-from orchestra.store.kv.contract import Compacted, Store
+from orchestra.store.kv.contract import Store
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn
 
 KEY: Final = b"/orchestra/faults"

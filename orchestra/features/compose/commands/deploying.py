@@ -34,7 +34,6 @@ from orchestra.features.compose.containers import list_containers
 from orchestra.features.compose.conversion.context import object_key
 from orchestra.features.compose.conversion.converter import convert
 from orchestra.features.compose.conversion.extension import EXTENSION
-from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.features.compose.conversion.plans import UpdatePlan, plan_update
 from orchestra.features.compose.conversion.result import Conversion, Level, Note
 from orchestra.features.compose.conversion.stopping import STOPPED
@@ -47,7 +46,7 @@ from orchestra.objects.network.published_ports import SUSPENDED
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.phases import PREDECESSORS, STOPPED_CONTAINERS
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.pods.start_order import PROTECTED
+from orchestra.objects.pods.start_order import PROTECTED, SERVICE_LABEL
 from orchestra.pb import core
 
 if TYPE_CHECKING:

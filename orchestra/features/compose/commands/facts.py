@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from orchestra.base.errors import Forbidden, NotFound
 from orchestra.base.system.portability import IS_LINUX
 from orchestra.features.compose.commands.projects import DeployedProject
-from orchestra.features.compose.conversion.labels import NAMESPACE_LABEL
 from orchestra.features.compose.conversion.target import KINDS_IN_NAMESPACE, KINDS_OUTSIDE_NAMESPACE, Target
 from orchestra.features.compose.disk_files import DiskFiles
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT
 from orchestra.objects.network import ranges
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
+from orchestra.objects.pods.start_order import NAMESPACE_LABEL
 from orchestra.pb import core, storage
 
 if TYPE_CHECKING:

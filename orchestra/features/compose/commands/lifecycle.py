@@ -20,11 +20,12 @@ from orchestra.features.compose.commands.projects import (
     services_of,
 )
 from orchestra.features.compose.containers import list_containers
-from orchestra.features.compose.conversion.labels import DATA_LABEL, PROJECT_LABEL, SERVICE_LABEL, label_value
+from orchestra.features.compose.conversion.labels import DATA_LABEL, label_value
 from orchestra.features.compose.conversion.plans import DownPlan, plan_down
 from orchestra.features.compose.project import Project
 from orchestra.features.compose.requests import annotation_patch, is_predecessor
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.volumes.folder_uses import compose_prefix
 from orchestra.pb import core, storage
 

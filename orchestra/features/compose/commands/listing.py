@@ -20,12 +20,13 @@ from orchestra.features.compose.commands.projects import (
     template_containers,
 )
 from orchestra.features.compose.containers import ServiceContainer, list_containers
-from orchestra.features.compose.conversion.labels import PROJECT_LABEL, SERVICE_LABEL, containers_of
+from orchestra.features.compose.conversion.labels import containers_of
 from orchestra.features.compose.networks.pods import RUN_LABEL
 from orchestra.objects.kinds import POD, SERVICE
 from orchestra.objects.network import published_ports
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import is_marked_node_lost
+from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.times import format_time
 from orchestra.objects.workloads import jobs

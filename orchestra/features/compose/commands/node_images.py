@@ -20,12 +20,13 @@ from orchestra.control.home.nodes import away_nodes
 from orchestra.features.compose.commands.data import records
 from orchestra.features.compose.commands.projects import DeployedProject
 from orchestra.features.compose.containers import ServiceContainer, list_containers
-from orchestra.features.compose.conversion.labels import PROJECT_LABEL, label_value
+from orchestra.features.compose.conversion.labels import label_value
 from orchestra.features.compose.conversion.target import Target
 from orchestra.images.oci.references import parse_reference
 from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT
 from orchestra.objects.pods.images import docker_configs_of, format_pull_progress
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.pb import core, meta
 from orchestra.pb import images_v1_pb2 as pb
 

@@ -17,16 +17,12 @@ from orchestra.base.errors import OrchestraError, Reported
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
 from orchestra.features.compose.containers import ServiceContainer, list_containers
-from orchestra.features.compose.conversion.labels import (
-    PROJECT_LABEL,
-    containers_of,
-    label_value,
-    namespace_of,
-)
+from orchestra.features.compose.conversion.labels import containers_of, label_value, namespace_of
 from orchestra.features.compose.conversion.stopping import STOPPED
 from orchestra.features.compose.loading import DiskReader, load_project
 from orchestra.features.compose.project import ComposeError, Project
 from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, JOB, POD, STATEFUL_SET, Kind
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.workloads.jobs import finished_condition
 from orchestra.objects.workloads.replacements import job_name_of
 from orchestra.pb import apps, batch, core

@@ -36,7 +36,6 @@ from orchestra.features.compose.commands.startup import Expectations
 from orchestra.features.compose.commands.waiting import wait_for_services
 from orchestra.features.compose.commands.workloads import is_finished
 from orchestra.features.compose.containers import ServiceContainer
-from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.project import Project
 from orchestra.features.ingress.model import exposing, https
@@ -44,6 +43,7 @@ from orchestra.features.published_ports.commands import port_lines
 from orchestra.objects.codec.zero_values import same
 from orchestra.objects.kinds import INGRESS, SERVICE
 from orchestra.objects.network.private_hosts import is_in_domain
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.pb import networking, storage
 
 _ATTACHED_FLAGS: Final = (

@@ -25,9 +25,9 @@ from orchestra.features.compose.commands.startup import (
     observe_ports,
 )
 from orchestra.features.compose.containers import ServiceContainer
-from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.objects.kinds import EVENT, POD, SERVICE
 from orchestra.objects.pods import start_order
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.ages import time_ns
 from orchestra.pb import core
 

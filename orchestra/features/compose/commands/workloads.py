@@ -14,7 +14,6 @@ from orchestra.base.errors import Forbidden, NotFound, OrchestraError, Precondit
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.features.compose.commands.control.watching import pods_when
 from orchestra.features.compose.commands.projects import DeployedProject, Workload
-from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.features.compose.conversion.stopping import resume_patch
 from orchestra.features.compose.requests import JOB_LABELS
 from orchestra.objects.findings import deleted_claims
@@ -23,6 +22,7 @@ from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, 
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.phases import FINISHED, STOPPED_CONTAINERS
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.workloads import jobs
 from orchestra.pb import apps, batch, core
 

@@ -13,7 +13,6 @@ from orchestra.features.compose.conversion.data.volume_names import VOLUME_NAME,
 from orchestra.features.compose.conversion.extension import EXTENSION, VolumeExtension, volume_extension
 from orchestra.features.compose.conversion.labels import (
     DATA_LABEL,
-    NAMESPACE_LABEL,
     PERMANENT,
     VOLUME,
     NameAllocator,
@@ -27,6 +26,7 @@ from orchestra.objects import kinds, names, volumes
 from orchestra.objects.copying import copy_field
 from orchestra.objects.findings.deleted_claims import undelete_command
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import NAMESPACE_LABEL
 from orchestra.objects.quantity import quantity_of_bytes
 from orchestra.objects.volumes import INHERITED, LINK_PREFIX
 from orchestra.objects.workloads.replica_claims import IDENTITY, LEFT_BY_DOWN

@@ -8,8 +8,6 @@ from functools import cached_property
 from typing import Final, cast
 
 from orchestra.features.compose.conversion.labels import (
-    PROJECT_LABEL,
-    SERVICE_LABEL,
     NameAllocator,
     containers_of,
     label_value,
@@ -22,6 +20,7 @@ from orchestra.objects import names
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.own_names.usages import is_own_key
+from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.volumes import backups
 from orchestra.pb import core, meta, networking
 

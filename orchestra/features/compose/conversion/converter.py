@@ -15,13 +15,7 @@ from orchestra.features.compose.conversion.data.folders import present_folder
 from orchestra.features.compose.conversion.docker_api.details import add_details
 from orchestra.features.compose.conversion.extension import EXTENSION, volume_extension
 from orchestra.features.compose.conversion.groups import group_services
-from orchestra.features.compose.conversion.labels import (
-    DATA_LABEL,
-    PERMANENT,
-    PROJECT_LABEL,
-    VOLUME,
-    dns_name,
-)
+from orchestra.features.compose.conversion.labels import DATA_LABEL, PERMANENT, VOLUME, dns_name
 from orchestra.features.compose.conversion.locations import Locations
 from orchestra.features.compose.conversion.mounts import add_mounts
 from orchestra.features.compose.conversion.networks import add_networks
@@ -42,6 +36,7 @@ from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.network.sign_in import SIGN_IN, SIGN_IN_TTL
 from orchestra.objects.own_names.usages import Form, Usage, is_own_key
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.pb import core, meta, storage
 from orchestra.pb.copies_v1_pb2 import SmallFile
 

@@ -14,10 +14,11 @@ from typing import Final, TypeAlias
 from orchestra.features.compose.conversion.container.content import Content, CopiedFile
 from orchestra.features.compose.conversion.context import Context
 from orchestra.features.compose.conversion.groups import Group, Member
-from orchestra.features.compose.conversion.labels import SERVICE_LABEL, digest, dns_name
+from orchestra.features.compose.conversion.labels import digest, dns_name
 from orchestra.features.compose.conversion.target import Files
 from orchestra.features.compose.project import KeyPath
 from orchestra.objects import kinds, names
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.pb import core
 
 # A ConfigMap or a Secret holds at most 1 MiB. This leaves room for the keys.

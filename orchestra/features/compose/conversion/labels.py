@@ -15,13 +15,8 @@ from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.start_order import (
     CONFIG_HASH_LABEL,
-    NAMESPACE_LABEL,
-    PROJECT_LABEL,
-    SERVICE_LABEL,
 )
 from orchestra.pb import core
-
-__all__ = ["NAMESPACE_LABEL", "PROJECT_LABEL", "SERVICE_LABEL"]
 
 # On objects that `down` keeps, because they hold data or say where it is. It has one of the next two values.
 DATA_LABEL: Final = "orchestra.dev/compose-data"

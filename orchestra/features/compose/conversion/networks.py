@@ -15,14 +15,7 @@ from itertools import combinations
 from orchestra.features.compose.conversion.container.abilities import require_current_nodes
 from orchestra.features.compose.conversion.context import Context
 from orchestra.features.compose.conversion.groups import Group
-from orchestra.features.compose.conversion.labels import (
-    NAMESPACE_LABEL,
-    PROJECT_LABEL,
-    dns_name,
-    hashed_name,
-    label_value,
-    namespace_of,
-)
+from orchestra.features.compose.conversion.labels import dns_name, hashed_name, label_value, namespace_of
 from orchestra.features.compose.conversion.services import PublishedPort, is_internal, names_of, set_aliases
 from orchestra.features.compose.conversion.unapplied import refuse
 from orchestra.features.compose.networks.names import ServiceNames, format_names, is_name_service
@@ -32,6 +25,7 @@ from orchestra.features.compose.project import KeyPath
 from orchestra.objects import intstr, kinds
 from orchestra.objects.network.dns_aliases import COMPOSE_NAMES
 from orchestra.objects.pods.network import why_no_policies
+from orchestra.objects.pods.start_order import NAMESPACE_LABEL, PROJECT_LABEL
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.traffic.peers import DNS_LABELS, PROXY_LABELS, SYSTEM, VPN_LABELS
 from orchestra.pb import core, meta, networking

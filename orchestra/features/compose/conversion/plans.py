@@ -16,9 +16,6 @@ from orchestra.features.compose.conversion.data.folders import program_of
 from orchestra.features.compose.conversion.docker_api.details import details_of
 from orchestra.features.compose.conversion.labels import (
     DATA_LABEL,
-    NAMESPACE_LABEL,
-    PROJECT_LABEL,
-    SERVICE_LABEL,
     config_hash_of,
     containers_of,
     label_value,
@@ -29,6 +26,7 @@ from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods import references, start_order
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
+from orchestra.objects.pods.start_order import NAMESPACE_LABEL, PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.volumes import links
 from orchestra.objects.volumes.host_paths import writable_targets
 from orchestra.objects.workloads import jobs

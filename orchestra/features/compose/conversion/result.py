@@ -4,9 +4,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.features.compose.project import Problem
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 
 
 class Level(StrEnum):

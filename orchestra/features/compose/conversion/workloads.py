@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from orchestra.features.compose.conversion.context import Context
 from orchestra.features.compose.conversion.groups import Group, Restart
-from orchestra.features.compose.conversion.labels import SERVICE_LABEL, digest
+from orchestra.features.compose.conversion.labels import digest
 from orchestra.features.compose.conversion.result import ConvertedService
 from orchestra.features.compose.model.deploy import UpdateConfig
 from orchestra.features.compose.units import duration_seconds
@@ -21,6 +21,7 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import JOB, PERSISTENT_VOLUME_CLAIM, kind_of
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.volumes import LOCAL_CLASS, storage_class_name_of
 from orchestra.objects.workloads.jobs import REPLACE_INTERRUPTED
 from orchestra.objects.workloads.replica_claims import REPLICA_CLAIMS, format_replica_claims

@@ -7,7 +7,7 @@ from typing import Final
 from orchestra.features.compose.containers import ONE_OFF_LABEL
 from orchestra.features.compose.conversion.container.substituted import literal
 from orchestra.features.compose.conversion.context import object_key
-from orchestra.features.compose.conversion.labels import DATA_LABEL, SERVICE_LABEL
+from orchestra.features.compose.conversion.labels import DATA_LABEL
 from orchestra.features.compose.conversion.result import Conversion
 from orchestra.features.compose.networks.names import format_names, is_name_service, names_in
 from orchestra.features.compose.networks.pods import RUN_LABEL
@@ -20,6 +20,7 @@ from orchestra.objects.pods import start_order
 from orchestra.objects.pods.docker_options import format_options, parse_options
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.phases import OWN_SERVICES
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.workloads.replica_claims import IDENTITY
 from orchestra.pb import core, networking
 

@@ -30,7 +30,8 @@ from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.keyring.store_layout import CREDENTIALS
-from orchestra.store.kv.contract import Compacted, StoreUnavailable
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import (
     Compare,

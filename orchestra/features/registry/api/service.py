@@ -24,7 +24,8 @@ from orchestra.features.registry.api.storage import RegistryStorage
 from orchestra.features.registry.api.uploads import Uploads
 from orchestra.images.records import PREFIX, record_of
 from orchestra.security.access.filters.gate import Gate
-from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.kv.contract import Store, StoreUnavailable
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import KeyValue
 

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from orchestra.apiserver.admission.contract import CREATE, DELETE, UPDATE, Operation, Plugin, Request
 from orchestra.apiserver.authors import Author
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.base.errors import Forbidden, forbidden, invalid, not_found
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec import to_manifest
@@ -42,6 +41,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.kinds.families import RoleBindingLike
 from orchestra.objects.network.endpoint_weights import BACKEND_NAMESPACE, backend_namespace_of
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.pods.admission.pod_security import (
     LABEL_PREFIX,
     PRIVILEGED,

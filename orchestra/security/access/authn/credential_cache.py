@@ -24,7 +24,8 @@ from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.keyring import store_layout
 from orchestra.security.access.keyring import trust as trust_record
 from orchestra.security.access.keyring.master_keys import MasterKeys
-from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.kv.contract import Store, StoreUnavailable
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import (
     Compare,

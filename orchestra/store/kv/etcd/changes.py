@@ -7,10 +7,11 @@ from typing import Any, Final, TypeVar
 from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.base.log import get_logger
 from orchestra.pb import etcd_rpc_pb2 as rpc
-from orchestra.store.kv.contract import Compacted, StoreUnavailable
+from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.etcd import messages
 from orchestra.store.kv.etcd.connection import EtcdConnection, EtcdEndpoint
 from orchestra.store.kv.etcd.errors import cause
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.model import Event
 
 log = get_logger("store.etcd.watch")

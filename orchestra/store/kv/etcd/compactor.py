@@ -9,8 +9,9 @@ from typing import Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
-from orchestra.store.kv.contract import Compacted, FutureRevision, StoreUnavailable
+from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.etcd.store import EtcdStore
+from orchestra.store.mvcc.errors import Compacted, FutureRevision
 from orchestra.store.mvcc.retention import Retention
 
 log = get_logger("store.etcd.compactor")

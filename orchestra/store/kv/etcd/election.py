@@ -15,10 +15,10 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.store.kv.contract import CommandRefused, Compacted, StoreUnavailable
+from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import LEADER_KEY, Leader, decode_leader, encode_leader
 from orchestra.store.kv.etcd.store import EtcdStore
-from orchestra.store.mvcc.errors import LeaseNotFound
+from orchestra.store.mvcc.errors import CommandRefused, Compacted, LeaseNotFound
 from orchestra.store.mvcc.model import (
     Compare,
     CompareResult,

@@ -8,8 +8,9 @@ import asyncio
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.store.kv.contract import CommandRefused, Compacted, LeaseNotFound, Store, StoreUnavailable
+from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.kv.etcd.election import RESIGN_SECONDS, TTL_SECONDS
+from orchestra.store.mvcc.errors import CommandRefused, Compacted, LeaseNotFound
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import EventType, KeyValue, Put, Range, Txn
 from orchestra.store.mvcc.store_format import STORE_FORMAT

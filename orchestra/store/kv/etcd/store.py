@@ -8,7 +8,7 @@ from typing import Final, Self
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.pb import etcd_rpc_pb2 as rpc
-from orchestra.store.kv.contract import Compacted, StoreUnavailable
+from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.etcd import messages
 from orchestra.store.kv.etcd.changes import ChangeStream
 from orchestra.store.kv.etcd.connection import EtcdConnection, EtcdEndpoint
@@ -16,7 +16,14 @@ from orchestra.store.kv.etcd.errors import requested_revision
 from orchestra.store.kv.etcd.watch import EtcdWatch, EtcdWatches
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 from orchestra.store.mvcc.checks import check_lease_ttl, check_range, check_txn
-from orchestra.store.mvcc.errors import EmptyKey, FutureRevision, LeaseExists, LeaseNotFound, RequestTooLarge
+from orchestra.store.mvcc.errors import (
+    Compacted,
+    EmptyKey,
+    FutureRevision,
+    LeaseExists,
+    LeaseNotFound,
+    RequestTooLarge,
+)
 from orchestra.store.mvcc.model import (
     DeleteRange,
     KeyValue,

@@ -15,9 +15,10 @@ from types import TracebackType
 from typing import Final, Self
 
 from orchestra.base.log import get_logger
-from orchestra.store.kv.contract import Compacted, WatchBatch
+from orchestra.store.kv.contract import WatchBatch
 from orchestra.store.kv.etcd.changes import ChangeStream
 from orchestra.store.kv.watch_hub import BOOKMARK_REVISIONS, WatchHub
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.history import EventHistory
 from orchestra.store.mvcc.keyindex import in_range
 from orchestra.store.mvcc.model import Event

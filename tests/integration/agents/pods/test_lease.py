@@ -5,7 +5,8 @@ from pathlib import Path
 from typing import cast
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra_agent.masters.session.master_session import MasterSession, SessionHandler
+from orchestra_agent.masters.session.handler import SessionHandler
+from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.pods.managers.lease import NodeLease
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.local import LocalRuntime

@@ -5,12 +5,13 @@ import zlib
 import pytest
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import Http2Connection, Http2Stream
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.grpc.message_buffer import UNREAD_BYTES_MAX, MessageBuffer, single_small_message
 from orchestra.aio.http2.grpc.messages import BadMessage, framed
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.limits import MemoryBudget
+from orchestra.aio.http2.stream import Http2Stream
 from tests.unit.aio.http2.wire import NOW, begun, data, settings
 
 KB = 1 << 10

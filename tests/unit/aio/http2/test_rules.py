@@ -5,10 +5,11 @@ from typing import Any
 import pytest
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import DATA, GOING_AWAY, HEADERS, RESET, Http2Connection
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.hpack import encode
 from orchestra.aio.http2.limits import Http2Limits
+from orchestra.aio.http2.stream import DATA, GOING_AWAY, HEADERS, RESET
 from tests.unit.aio.http2.wire import (
     ACK,
     END,

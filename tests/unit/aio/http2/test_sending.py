@@ -4,12 +4,12 @@ import struct
 
 import pytest
 
-from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import Http2Connection, Http2Stream
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.hpack import encode
 from orchestra.aio.http2.limits import Http2Limits
+from orchestra.aio.http2.stream import WRITABLE, Http2Stream
 
 REQUEST = encode(((b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/a")))
 HEAD = encode(((b":status", b"200"),))
@@ -61,7 +61,7 @@ def test_streams_take_turns() -> None:
         (3, 16_384, False),
         (3, 3616, True),
     ]
-    assert [event[:2] for event in events] == [(http2.WRITABLE, first), (http2.WRITABLE, second)]
+    assert [event[:2] for event in events] == [(WRITABLE, first), (WRITABLE, second)]
 
 
 def test_trailers_and_the_end_follow_the_data_that_waits() -> None:

@@ -4,10 +4,11 @@ import struct
 from typing import Any
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import CLOSED, Event, Http2Connection, Http2Stream
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.hpack import encode
 from orchestra.aio.http2.limits import Http2Limits
+from orchestra.aio.http2.stream import CLOSED, Event, Http2Stream
 
 NOW = 1000.0
 ACK = END = 0x1

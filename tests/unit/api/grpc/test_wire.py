@@ -6,12 +6,12 @@ from hypothesis import strategies as st
 
 from orchestra.api.grpc import wire
 from orchestra.apiserver import ObjectStore
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.base.clock import SystemClock
 from orchestra.base.varint import varint
 from orchestra.control.agents.delivery.outbox import encode_update
 from orchestra.objects.envelopes import envelope
 from orchestra.objects.kinds import KINDS, POD, kind_of, wrap
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta

@@ -21,7 +21,8 @@ from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.control.scheduling.plugins.ports import conflicts
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_manifest
-from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.traffic.other_controllers import admitted_class
 from orchestra.objects.trimmed_objects import outline_of, without_large_crd_schemas
 from orchestra.pb import core, networking, rbac

@@ -6,8 +6,9 @@ from orchestra.apiserver.encoding import ObjectDecoder, UnreadableObject, encode
 from orchestra.apiserver.guarded_store import GuardedStore
 from orchestra.apiserver.lists.filters import Filter
 from orchestra.apiserver.lists.lister import ObjectLister
+from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import POD
-from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Put, Range, RangeResult
 from tests.memory_store import MemoryStore

@@ -7,10 +7,11 @@ import pytest
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.lists.continue_tokens import TOKEN_SECONDS
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired
+from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, JOB, NODE, POD
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectable_fields import check_selectable
-from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import batch, core
 from tests.unit.store.samples import pod
 

@@ -8,8 +8,9 @@ import pytest
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.encoding import UnreadableObject
 from orchestra.apiserver.lists.node_index import INLINE_BUILD_PODS_MAX, NodeIndex
+from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import POD
-from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.objects.selectors import parse_label_selector
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn
 from tests.unit.store.samples import pod
 

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from orchestra.apiserver import ObjectStore, WriteOptions
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.objects.codec import from_json, to_json
 from orchestra.objects.codec.encode import served_json
 from orchestra.objects.kinds import BY_NAME, Kind
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.patches import merge_patch
 from orchestra.pb import autoscaling
 

@@ -5,11 +5,13 @@ import asyncio
 import pytest
 
 from orchestra.apiserver import ObjectStore
-from orchestra.apiserver.encoding import OUTDATED_BYTES, with_expanded_fields
+from orchestra.apiserver.encoding import OUTDATED_BYTES
 from orchestra.apiserver.lists.lister import CHUNK_KEYS
 from orchestra.base.errors import Unavailable
+from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import CONFIG_MAP, POD, Kind
-from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.objects.ownership.packing import with_expanded_fields
+from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import core
 from tests.contract.apis.steps import EVERY_KIND, place
 from tests.memory_store import MemoryStore

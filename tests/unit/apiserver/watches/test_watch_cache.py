@@ -12,8 +12,9 @@ from orchestra.apiserver.lists.filters import Filter
 from orchestra.apiserver.watches import watch_cache
 from orchestra.apiserver.watches.watcher_index import WatcherIndex
 from orchestra.base.errors import Expired, InternalError
+from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import CONFIG_MAP, POD
-from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import core, meta
 from orchestra.store.kv.watch_hub import BOOKMARK_REVISIONS
 from orchestra.store.mvcc.model import Put, Txn

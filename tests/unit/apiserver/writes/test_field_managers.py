@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 
 from orchestra.apiserver import ObjectStore, WriteOptions
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.base.errors import BadRequest, Conflict
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import BY_NAME, CONFIG_MAP, DEPLOYMENT, POD
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.pb import core, meta
 from orchestra.store.mvcc.model import Range
 from tests.manual_clock import ManualClock

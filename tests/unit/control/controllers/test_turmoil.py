@@ -8,9 +8,10 @@ import pytest
 from orchestra.base.errors import Conflict, NotFound
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.plans.ownership import controller_of
-from orchestra.control.controllers.plans.pods import is_active, is_ready
+from orchestra.control.controllers.plans.pods import is_active
 from orchestra.objects import intstr
 from orchestra.objects.kinds import DEPLOYMENT, ENDPOINT_SLICE, POD, SERVICE
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import apps, core, meta
 from tests.unit.control.controllers.cluster import World, deployment, is_rolled_out
 from tests.variants import exhaustive_except

@@ -3,7 +3,6 @@
 import pytest
 
 from orchestra.features.compose.conversion.converter import convert
-from orchestra.features.compose.conversion.labels import SERVICE_LABEL
 from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.loading.paths import Paths
 from orchestra.features.compose.networks.names import names_in
@@ -11,6 +10,7 @@ from orchestra.features.compose.networks.pods import RUN_LABEL
 from orchestra.features.compose.one_off.objects import folders_in_claims, plan_one_off
 from orchestra.features.compose.one_off.overrides import Overrides, added_notes, with_overrides
 from orchestra.objects.kinds import kind_of
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.pb import core, networking
 from tests.unit.features.compose.conversion.converting import HOME, NODES, MemoryFiles, run
 

@@ -11,7 +11,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
-from orchestra.security.pki.server_verification import Untrusted, read_bundle, verify_server
+from orchestra.base.go_x509.constraints import Untrusted
+from orchestra.base.go_x509.pem import read_bundle
+from orchestra.security.pki.server_verification import verify_server
 from tests.serving_certificates import AUTHORITY, made
 
 HOST, NOW = "hook.shop.svc", datetime(2030, 1, 1, tzinfo=UTC)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from orchestra.store.kv.contract import Compacted, StoreUnavailable, Watch
+from orchestra.store.kv.contract import StoreUnavailable, Watch
 from orchestra.store.kv.watch_hub import (
     BATCH_EVENTS,
     BOOKMARK_REVISIONS,
@@ -13,6 +13,7 @@ from orchestra.store.kv.watch_hub import (
     WatchHub,
 )
 from orchestra.store.mvcc.commands import Compact
+from orchestra.store.mvcc.errors import Compacted
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.store.kv.contract import LeaseNotFound, NoSpace, Store, StoreUnavailable
+from orchestra.store.kv.contract import NoSpace, Store, StoreUnavailable
+from orchestra.store.mvcc.errors import LeaseNotFound
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Event, Put, Range, Txn
 from orchestra.store.replication.member import Member
 from tests.manual_clock import ManualClock

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.store.kv.contract import Compacted, LeaseNotFound, NoSpace, Store, StoreUnavailable
+from orchestra.store.kv.contract import NoSpace, Store, StoreUnavailable
+from orchestra.store.mvcc.errors import Compacted, LeaseNotFound
 from orchestra.store.mvcc.model import DeleteRange, KeyValue, Put, Range, Txn
 from orchestra.store.mvcc.retention import Retention
 from orchestra.store.persistence.errors import Damaged, DirectoryInUse, DiskFailed, WrongIdentity

@@ -32,8 +32,6 @@ from orchestra_agent.features.ingress.haproxy.request_log.follower import Record
 from orchestra_agent.features.ingress.haproxy.sockets import ProxyError, RuntimeApiClient
 from orchestra_agent.features.ingress.haproxy.state import ProxyState, advance_state, fresh_state
 
-__all__ = ["HAProxyController", "ProxyError"]
-
 log = get_logger("proxy")
 
 # Above this number of rejected snippets and certificates, all are forgotten. Those still in use are checked

@@ -13,8 +13,9 @@ from time import perf_counter, time
 from typing import Final, cast
 
 from orchestra.aio.batches import aligned_delay
-from orchestra.aio.http2.connection import CLOSED, Event, Http2Connection
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.limits import Http2Limits, MemoryBudget
+from orchestra.aio.http2.stream import CLOSED, Event
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.rpc.limits import Keepalive

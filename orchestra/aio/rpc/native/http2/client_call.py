@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Generator, Iterable
 from typing import Any, Final, NamedTuple, Protocol
 
-from orchestra.aio.http2.connection import Http2Stream
 from orchestra.aio.http2.errors import ErrorCode, StreamFailure
 from orchestra.aio.http2.grpc.headers import (
     ResponseHeaders,
@@ -22,6 +21,7 @@ from orchestra.aio.http2.grpc.messages import BadMessage, framed, parsed
 from orchestra.aio.http2.grpc.metadata import COMPRESSED, Metadata
 from orchestra.aio.http2.grpc.status import BY_RST_STREAM_ERROR, Code
 from orchestra.aio.http2.hpack import HeaderBlock
+from orchestra.aio.http2.stream import Http2Stream
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import EOF, CallError
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX

@@ -11,11 +11,20 @@ from collections.abc import Callable
 from typing import Final
 
 from orchestra.aio.batches import BATCH_SIZE, call_in_batches
-from orchestra.aio.http2 import connection as http2
-from orchestra.aio.http2.connection import Event, Http2Stream
 from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.limits import Http2Limits
+from orchestra.aio.http2.stream import (
+    DATA,
+    GOING_AWAY,
+    HEADERS,
+    PONG,
+    READY,
+    RESET,
+    WRITABLE,
+    Event,
+    Http2Stream,
+)
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.limits import METADATA_BYTES_MAX, Keepalive
 from orchestra.aio.rpc.native.http2.base_connection import BaseConnection, ExplainedConnectionError
@@ -184,14 +193,14 @@ class ClientConnection(BaseConnection):
     def handle(self, event: Event) -> None:
         # The meaning of `value` depends on the kind. `ended` is whether the server has finished the stream.
         kind, stream, value, ended = event
-        if kind == http2.READY:
+        if kind == READY:
             if not self.ready.done():
                 self.ready.set_result(None)
             return
-        if kind == http2.PONG and value == _PROBE_PAYLOAD:
+        if kind == PONG and value == _PROBE_PAYLOAD:
             self._probe_sent_at = None
             return
-        if kind == http2.GOING_AWAY:
+        if kind == GOING_AWAY:
             last_stream_id, _error_code, _reason = value
             self._go_away(last_stream_id)
             return
@@ -199,14 +208,14 @@ class ClientConnection(BaseConnection):
         if call is None:
             return
         try:
-            if kind == http2.DATA:
+            if kind == DATA:
                 call.receive(value, ended)
-            elif kind == http2.HEADERS:
+            elif kind == HEADERS:
                 # `value` is the response's headers or its trailers.
                 call.receive_fields(value, ended)
-            elif kind == http2.RESET:
+            elif kind == RESET:
                 call.on_reset(value)
-            elif kind == http2.WRITABLE:
+            elif kind == WRITABLE:
                 call.on_writable()
         except StreamFailure as failure:
             # The server has violated the protocol.

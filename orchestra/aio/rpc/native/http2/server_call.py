@@ -9,7 +9,6 @@ A response of type `bytes` is already encoded.
 import asyncio
 from typing import Any, Final, NoReturn
 
-from orchestra.aio.http2.connection import Http2Stream
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.grpc import headers as grpc_headers
 from orchestra.aio.http2.grpc.headers import RequestHeaders
@@ -17,6 +16,7 @@ from orchestra.aio.http2.grpc.message_buffer import MessageBuffer, single_small_
 from orchestra.aio.http2.grpc.messages import PREFIX_BYTES, BadMessage, framed, parsed
 from orchestra.aio.http2.grpc.metadata import COMPRESSED, Metadata
 from orchestra.aio.http2.grpc.status import Code
+from orchestra.aio.http2.stream import Http2Stream
 from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Method, RequestOrigin
 from orchestra.aio.rpc.native.http2.base_connection import LARGE_WRITE_BYTES, BaseConnection, peer_of
 from orchestra.aio.rpc.native.server_state import ServerState

@@ -9,13 +9,21 @@ import asyncio
 from typing import Final
 
 from orchestra.aio.batches import call_in_batches
-from orchestra.aio.http2 import connection as http2
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import Event, Http2Stream
 from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc import headers as grpc_headers
 from orchestra.aio.http2.grpc.headers import RequestHeaders
 from orchestra.aio.http2.grpc.status import Code
+from orchestra.aio.http2.stream import (
+    DATA,
+    DRAINED,
+    HEADERS,
+    PING_DELAYED,
+    RESET,
+    WRITABLE,
+    Event,
+    Http2Stream,
+)
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX, WEB_KEEPALIVE
 from orchestra.aio.rpc.native.http2.base_connection import BaseConnection
 from orchestra.aio.rpc.native.http2.discarded_bodies import RejectedRequest
@@ -102,27 +110,27 @@ class ServerConnection(BaseConnection):
         kind, stream, value, ended = event
         owner = None if stream is None else stream.owner
         try:
-            if kind == http2.DATA:
+            if kind == DATA:
                 if owner is not None:
                     owner.receive(value, ended)
-            elif kind == http2.HEADERS:
+            elif kind == HEADERS:
                 if stream.id > self._newest_request_id:
                     self._newest_request_id = stream.id
                     self._begin(stream, grpc_headers.parse_request_headers(value), ended)
                 elif owner is not None:
                     # Trailers, which end a request.
                     owner.receive(b"", ended=True)
-            elif kind == http2.RESET:
+            elif kind == RESET:
                 if owner is not None:
                     owner.on_cancelled()
-            elif kind == http2.PING_DELAYED:
+            elif kind == PING_DELAYED:
                 # The acknowledgment of a ping is due in `value` seconds.
                 if self._ping_ack_timer is None:
                     self._ping_ack_timer = self.loop.call_later(value, self._answer_ping)
-            elif kind == http2.DRAINED:
+            elif kind == DRAINED:
                 # The client has read the GOAWAY, and will open no more streams.
                 self.server.drained(self)
-            elif kind == http2.WRITABLE and owner is not None:
+            elif kind == WRITABLE and owner is not None:
                 owner.on_writable()
         except StreamFailure as failure:
             self.sender.reset(stream, failure.code)

@@ -21,8 +21,9 @@ from orchestra.control.controllers.batch.plans.job_pods import (
     retry_at,
 )
 from orchestra.control.controllers.plans.job_tracking import has_ended
-from orchestra.control.controllers.plans.pods import deletion_rank, is_active, is_deleting, is_ready
+from orchestra.control.controllers.plans.pods import deletion_rank, is_active, is_deleting
 from orchestra.objects.copying import copy_of
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.indexes import Indexes

@@ -18,11 +18,12 @@ from dataclasses import dataclass, field
 
 from orchestra.base.steps import Steps, batches, finish
 from orchestra.control.controllers.plans.ownership import controller_reference
-from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects import intstr
 from orchestra.objects.components import COMPONENTS_NAMESPACE
 from orchestra.objects.pods.lifecycle.states import is_stopped
 from orchestra.objects.pods.network import long_running_containers
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery

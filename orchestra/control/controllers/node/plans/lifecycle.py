@@ -22,24 +22,24 @@ from enum import Enum
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.failover import FailoverPolicy, tolerates
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
-from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.nodes.reboots import is_rebooting
 from orchestra.objects.pods.admission import default_tolerations
+from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.objects.pods.fencing import LEASE_MS, is_fenced, needs_lease, needs_long_lease, safe_after_ns
 from orchestra.objects.pods.readiness import (
     AGENT_TOO_OLD,
     SITE_CUT_OFF,
     is_marked_cut_off,
     is_marked_node_lost,
+    is_ready,
 )
 from orchestra.objects.temporary_replicas import VOLUME_FAILOVER, why_replaceable
 from orchestra.objects.times import format_duration, time_from_ns
 from orchestra.pb import core
 
-NOT_READY_TAINT = default_tolerations.NOT_READY_TAINT
-UNREACHABLE_TAINT = default_tolerations.UNREACHABLE_TAINT
 UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
 # The reason of the Ready condition while a node's agent restarts.
 RESTARTING = "AgentRestarting"

@@ -19,12 +19,12 @@ from orchestra.control.controllers.plans.pods import (
     is_available,
     is_deleting,
     is_finished,
-    is_ready,
     pod_from_template,
 )
 from orchestra.control.controllers.workloads.plans.replica_sets import next_available_at, ready_in_future
+from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.objects.pods.placement import pin_to_node, pinned_node, selects_node
-from orchestra.objects.pods.readiness import is_marked_node_lost
+from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
 from orchestra.objects.strategies.daemon_set import GENERATION_LABEL, uses_surge
 from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
@@ -34,8 +34,8 @@ _NO_NETWORK_TAINT = lifecycle.PRESSURE_TAINTS["NetworkUnavailable"]
 # The taints, as (key, effect), that daemon pods tolerate. No other node can take over such a pod, so it stays
 # when its own node has a problem. Only a hostNetwork pod tolerates _NO_NETWORK_TAINT.
 _TOLERATED = (
-    (lifecycle.NOT_READY_TAINT, lifecycle.NO_EXECUTE),
-    (lifecycle.UNREACHABLE_TAINT, lifecycle.NO_EXECUTE),
+    (NOT_READY_TAINT, lifecycle.NO_EXECUTE),
+    (UNREACHABLE_TAINT, lifecycle.NO_EXECUTE),
     (lifecycle.UNSCHEDULABLE_TAINT, lifecycle.NO_SCHEDULE),
     *((key, lifecycle.NO_SCHEDULE) for key in lifecycle.PRESSURE_TAINTS.values()),
 )

@@ -18,7 +18,6 @@ from orchestra.control.controllers.plans.pods import (
     is_available,
     is_deleting,
     is_finished,
-    is_ready,
     ready_since_ns,
 )
 from orchestra.control.controllers.workloads.plans import backoff
@@ -31,7 +30,7 @@ from orchestra.control.controllers.workloads.plans.temporary_replicas import (
 from orchestra.objects.kinds.families import ReplicaSetLike, ScalableObject
 from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.pods.labels import TOPOLOGY_LABELS
-from orchestra.objects.pods.readiness import is_marked_node_lost
+from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core

@@ -21,7 +21,6 @@ from orchestra.control.controllers.plans.pods import (
     is_available,
     is_deleting,
     is_finished,
-    is_ready,
     pod_from_template,
 )
 from orchestra.control.controllers.workloads.plans.replica_sets import (
@@ -32,6 +31,7 @@ from orchestra.control.controllers.workloads.plans.replica_sets import (
     ready_in_future,
 )
 from orchestra.objects import intstr
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, template_in
 from orchestra.objects.workloads.replica_claims import use_own_claims
 from orchestra.objects.workloads.stateful_sets import (

@@ -21,9 +21,10 @@ from orchestra.features.backups.model.backup_choices import (
     is_host_key,
     set_choices,
 )
-from orchestra.features.backups.model.inventory import DataSource, data_sources
+from orchestra.features.backups.model.inventory import data_sources
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.kinds import CONFIG_MAP, NAMESPACE
+from orchestra.objects.volumes.backups import DataSource
 from orchestra.objects.volumes.host_paths import can_hold_data, is_system_path, is_within
 from orchestra.objects.volumes.project_paths import project_paths
 from orchestra.pb import core

@@ -15,9 +15,10 @@ from orchestra.features.backups.control.ledger.entries import name_of
 from orchestra.features.backups.control.ledger.problems import afresh_problems
 from orchestra.features.backups.control.reporting import current_inventory
 from orchestra.features.backups.model.backup_choices import AWAITS_CHOICE, CHOICES, UNDECIDED, choices_of
-from orchestra.features.backups.model.inventory import DataSource, data_sources
+from orchestra.features.backups.model.inventory import data_sources
 from orchestra.informers import Informers
 from orchestra.objects.kinds import NAMESPACE
+from orchestra.objects.volumes.backups import DataSource
 from orchestra.pb import core
 from orchestra.pb import ledger_v1_pb2 as pb
 from orchestra.store.kv.contract import Store

@@ -16,14 +16,10 @@ from orchestra.features.backups.model.backup_choices import IS_EXCLUDED
 from orchestra.features.backups.model.claim_sources import SHARES_FILES
 from orchestra.features.backups.model.inventory import WORKLOAD_KINDS, data_sources
 from orchestra.features.compose.conversion.data.volume_names import VOLUME_NAME
-from orchestra.features.compose.conversion.labels import (
-    PROJECT_LABEL,
-    SERVICE_LABEL,
-    containers_of,
-    label_value,
-)
+from orchestra.features.compose.conversion.labels import containers_of, label_value
 from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.volumes import links
 from orchestra.objects.volumes.backups import OPTED_OUT, DataSource, SavedVolume
 from orchestra.objects.volumes.host_paths import host_path_of, is_within, mounts_of_volume, normalized

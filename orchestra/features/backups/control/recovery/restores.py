@@ -19,11 +19,12 @@ from orchestra.features.backups.control.restoring.request import Restore
 from orchestra.features.backups.control.restoring.sources import SavedSources
 from orchestra.features.backups.control.restoring.volumes import restore_volumes, stored_objects
 from orchestra.features.backups.control.stored_objects import SavedObject
-from orchestra.features.compose.conversion.labels import DATA_LABEL, PROJECT_LABEL
+from orchestra.features.compose.conversion.labels import DATA_LABEL
 from orchestra.features.volume_copies.tasks.claim_filling import annotate
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, Kind
 from orchestra.objects.pods.references import config_references
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.selectors import selector_from, selector_from_map
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb import autoscaling, core, networking, policy, rbac

@@ -19,12 +19,12 @@ from orchestra.features.backups.control.restic import layout, scrubbing
 from orchestra.features.backups.control.restic.browsing import read_newest_keys
 from orchestra.features.backups.control.restic.repository import OnProgress, Repository, volume_repositories
 from orchestra.features.backups.control.survey import SHORT_ID_CHARS
-from orchestra.features.backups.model.inventory import DataSource
 from orchestra.features.backups.restic.keys import Password
 from orchestra.features.backups.restic.locating import require_restic
 from orchestra.features.backups.restic.running import ResticFailed
 from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.volumes.backups import DataSource
 from orchestra.pb import trust_v1_pb2 as trust
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult

@@ -6,17 +6,12 @@ from typing import Final
 
 from orchestra.features.compose.containers import ServiceContainer
 from orchestra.features.compose.conversion.docker_api.details import Details, details_of, labels_in
-from orchestra.features.compose.conversion.labels import (
-    PROJECT_LABEL,
-    SERVICE_LABEL,
-    containers_of,
-    label_value,
-)
+from orchestra.features.compose.conversion.labels import containers_of, label_value
 from orchestra.features.compose.networks.pods import service_of
 from orchestra.objects.network import published_ports
 from orchestra.objects.pods import readiness
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
-from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
+from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL, PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.volumes import backups
 from orchestra.pb import core
 from orchestra.pb import docker_socket_v1_pb2 as pb

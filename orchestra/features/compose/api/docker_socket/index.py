@@ -16,10 +16,10 @@ from orchestra.features.compose.api.docker_socket.descriptions import describe, 
 from orchestra.features.compose.api.docker_socket.node_reports import ImageKey, NodeImages, NodeUsage
 from orchestra.features.compose.containers import list_containers
 from orchestra.features.compose.conversion.docker_api.details import details_of
-from orchestra.features.compose.conversion.labels import PROJECT_LABEL
 from orchestra.informers.informer import latest
 from orchestra.objects.kinds import POD, SECRET, SERVICE, ApiObject
 from orchestra.objects.network.published_ports import publishes_ports
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.pb import core
 from orchestra.pb import docker_socket_v1_pb2 as pb
 

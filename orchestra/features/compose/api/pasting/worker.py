@@ -27,12 +27,7 @@ from orchestra.features.compose.api.pasting.messages import (
 from orchestra.features.compose.conversion.context import Context, object_key
 from orchestra.features.compose.conversion.converter import convert
 from orchestra.features.compose.conversion.data.pinning import pin_images
-from orchestra.features.compose.conversion.labels import (
-    NAMESPACE_LABEL,
-    SERVICE_LABEL,
-    containers_of,
-    namespace_of,
-)
+from orchestra.features.compose.conversion.labels import containers_of, namespace_of
 from orchestra.features.compose.conversion.plans import plan_update
 from orchestra.features.compose.conversion.result import Conversion, Level
 from orchestra.features.compose.conversion.stopping import STOPPED, resume_patch
@@ -48,6 +43,7 @@ from orchestra.objects import kinds
 from orchestra.objects.codec.manifest import to_manifest
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.pods.start_order import NAMESPACE_LABEL, SERVICE_LABEL
 from orchestra.pb import core
 
 _FILE: Final = "compose.yaml"

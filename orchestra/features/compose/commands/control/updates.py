@@ -10,10 +10,11 @@ from orchestra.features.compose import requests
 from orchestra.features.compose.commands import workloads
 from orchestra.features.compose.commands.projects import Workload, is_stopped
 from orchestra.features.compose.conversion.context import object_key
-from orchestra.features.compose.conversion.labels import PROJECT_LABEL, SERVICE_LABEL, config_hash_of
+from orchestra.features.compose.conversion.labels import config_hash_of
 from orchestra.features.compose.conversion.stopping import resume_patch
 from orchestra.features.compose.requests import Patch
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.workloads.replica_claims import REPLICA_CLAIMS
 from orchestra.pb import apps, batch
 

@@ -8,14 +8,9 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from orchestra.features.compose.commands.projects import DeployedProject
-from orchestra.features.compose.conversion.labels import (
-    DATA_LABEL,
-    PERMANENT,
-    PROJECT_LABEL,
-    hashed_name,
-    label_value,
-)
+from orchestra.features.compose.conversion.labels import DATA_LABEL, PERMANENT, hashed_name, label_value
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.pb import core
 
 _KEY: Final = "digests.json"

@@ -11,10 +11,11 @@ from typing import Final
 from orchestra.features.compose.conversion.context import Context
 from orchestra.features.compose.conversion.data.volume_names import claim_name, has_volume_name
 from orchestra.features.compose.conversion.extension import EXTENSION
-from orchestra.features.compose.conversion.labels import NAMESPACE_LABEL, PROJECT_LABEL, digest, namespace_of
+from orchestra.features.compose.conversion.labels import digest, namespace_of
 from orchestra.features.compose.conversion.target import ForeignClaim
 from orchestra.features.compose.project import KeyPath
 from orchestra.objects import kinds, volumes
+from orchestra.objects.pods.start_order import NAMESPACE_LABEL, PROJECT_LABEL
 from orchestra.objects.volumes import links
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.pb import storage

@@ -2,10 +2,11 @@
 
 from typing import Final
 
-from orchestra.features.compose.conversion.labels import PROJECT_LABEL, dns_name, label_value
+from orchestra.features.compose.conversion.labels import dns_name, label_value
 from orchestra.features.compose.project import Project
 from orchestra.objects import names
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.workloads.replica_claims import IDENTITY
 
 # On the claim of a volume with a name of its own: that name.

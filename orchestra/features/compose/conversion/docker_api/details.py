@@ -11,9 +11,10 @@ from orchestra.features.compose.conversion.container.abilities import require_cu
 from orchestra.features.compose.conversion.context import CONTROLLER_LABELS, DUMP_KEYS, Context
 from orchestra.features.compose.conversion.files import add_secret
 from orchestra.features.compose.conversion.groups import Group
-from orchestra.features.compose.conversion.labels import PROJECT_LABEL, label_value
+from orchestra.features.compose.conversion.labels import label_value
 from orchestra.features.compose.networks.pods import NETWORK_LABEL_PREFIX, networks_in
 from orchestra.objects import names
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.pb import core
 
 # On a pod: a JSON object with the keys `project`, `networks`, `names`, `labels` and `secret`, all optional.

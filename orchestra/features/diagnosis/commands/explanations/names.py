@@ -9,11 +9,10 @@ from typing import Final
 
 from orchestra.base.errors import ApiError, Forbidden
 from orchestra.cli.session import Session
-from orchestra.features.compose.conversion.labels import PROJECT_LABEL
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.names import dns_label
-from orchestra.objects.pods.start_order import SERVICE_LABEL
+from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.workloads.deleted_pods import outcome_of
 
 _WORKLOADS: Final[tuple[Kind, ...]] = (

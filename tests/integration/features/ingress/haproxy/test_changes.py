@@ -10,7 +10,7 @@ import pytest
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.features.ingress.haproxy.desired import FrontListener
 from orchestra_agent.features.ingress.haproxy.global_sections import OLD_WORKERS_MAX
-from orchestra_agent.features.ingress.haproxy.proxy import ProxyError
+from orchestra_agent.features.ingress.haproxy.sockets import ProxyError
 from tests.integration.features.ingress.haproxy.rig import (
     EXACT,
     PATTERN,

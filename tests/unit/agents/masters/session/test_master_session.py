@@ -10,7 +10,8 @@ from typing import Any, cast
 import pytest
 
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.masters.session.master_session import MasterSession, SessionHandler
+from orchestra_agent.masters.session.handler import SessionHandler
+from orchestra_agent.masters.session.master_session import MasterSession
 from tests.unit.agents.masters.session.peers import EmptyHandler, MasterStream
 
 DIALS = 6

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.connection import CLOSED, DATA, HEADERS, RESET, Http2Connection, Http2Stream
+from orchestra.aio.http2.connection import Http2Connection
 from orchestra.aio.http2.errors import ErrorCode, StreamFailure
 from orchestra.aio.http2.grpc import headers
 from orchestra.aio.http2.grpc.message_buffer import MessageBuffer
@@ -16,6 +16,7 @@ from orchestra.aio.http2.grpc.metadata import from_fields, to_fields
 from orchestra.aio.http2.hpack import HpackDecoder, HpackError, encode
 from orchestra.aio.http2.hpack.decoder import FIELD_OVERHEAD_BYTES, TABLE_BYTES_MAX
 from orchestra.aio.http2.limits import Http2Limits, MemoryBudget
+from orchestra.aio.http2.stream import CLOSED, DATA, HEADERS, RESET, Http2Stream
 from tests.unit.aio.http2.fuzz.choices import REQUEST, Choices, any_frame
 from tests.unit.aio.http2.fuzz.engine import clients, servers
 

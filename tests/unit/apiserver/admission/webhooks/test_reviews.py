@@ -12,10 +12,10 @@ from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import GrpcApi
 from orchestra.api.grpc.streams import StreamsService
 from orchestra.apiserver import ObjectStore, WriteOptions, authors
-from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.base.errors import Forbidden, InternalError, Invalid, TooManyRequests
 from orchestra.objects.codec import served_json
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, VALIDATING_WEBHOOK_CONFIGURATION
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.pb import core, meta
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.filters.web_context import WebContext

@@ -8,6 +8,7 @@ from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.node.plans import lifecycle as plans
 from orchestra.control.controllers.node.plans.lifecycle import Disruption
 from orchestra.objects.kinds import NODE, POD, REPLICA_SET
+from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta
@@ -45,7 +46,7 @@ async def test_a_lost_node_is_tainted_and_its_pods_are_replaced(world: World) ->
     assert not on(world, "n2")
     assert victim.metadata.name in unready
     node = await world.objects.get(NODE, "", "n2")
-    assert taints(node) == {(plans.UNREACHABLE_TAINT, "NoSchedule"), (plans.UNREACHABLE_TAINT, "NoExecute")}
+    assert taints(node) == {(UNREACHABLE_TAINT, "NoSchedule"), (UNREACHABLE_TAINT, "NoExecute")}
     assert {"NodeReady", "NodeNotReady", "TaintManagerEviction"} <= world.notes.reasons()
     world.revive_node("n2")
     await world.until(NODE, "", "n2", lambda n: is_node_ready(n) and not n.spec.taints)
@@ -55,7 +56,7 @@ async def test_a_node_whose_agent_restarts_keeps_its_pods(world: World) -> None:
     await started(world)
     [pod] = on(world, "n1")
     world.liveness.disconnected("n1", 5, world.clock.monotonic_ns())
-    await world.until(NODE, "", "n1", lambda n: taints(n) == {(plans.NOT_READY_TAINT, "NoSchedule")})
+    await world.until(NODE, "", "n1", lambda n: taints(n) == {(NOT_READY_TAINT, "NoSchedule")})
     world.revive_node("n1")
     await world.until(NODE, "", "n1", lambda n: is_node_ready(n) and not n.spec.taints)
     assert [p.metadata.uid for p in on(world, "n1")] == [pod.metadata.uid]

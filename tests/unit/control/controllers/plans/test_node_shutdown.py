@@ -5,6 +5,7 @@ import pytest
 from orchestra.control.controllers.node.plans import lifecycle
 from orchestra.control.controllers.node.plans.lifecycle import AgentState, NodeObserved
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
+from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT
 from orchestra.objects.pods.critical import CRITICAL_PRIORITY
 from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.pb import core
@@ -63,7 +64,7 @@ def test_a_node_that_shuts_down_is_tainted_and_keeps_its_pods_if_there_is_no_oth
         plan = lifecycle.plan(observed, 0, 0)
         assert plan.condition is not None
         assert (plan.condition.status, plan.condition.reason) == ("False", "NodeShutdown")
-        assert [(t.key, t.effect) for t in plan.taints or ()] == [(lifecycle.NOT_READY_TAINT, "NoSchedule")]
+        assert [(t.key, t.effect) for t in plan.taints or ()] == [(NOT_READY_TAINT, "NoSchedule")]
         assert [each.pod.metadata.name for each in plan.evict] == evicted
         assert not any(each.force for each in plan.evict)
         assert plan.unready == ()

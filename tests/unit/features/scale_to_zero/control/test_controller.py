@@ -10,10 +10,10 @@ import pytest
 from orchestra.apiserver.options import WriteOptions
 from orchestra.apiserver.recorder import BURST, EventRecorder
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE
-from orchestra.control.controllers.plans.pods import is_ready
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import API_SERVICE, DEPLOYMENT, ENDPOINT_SLICE, SERVICE, kind_of
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads.scale_to_zero import (
     ASLEEP,
     HOLD_SECONDS,

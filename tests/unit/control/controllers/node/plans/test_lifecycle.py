@@ -9,6 +9,7 @@ from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disru
 from orchestra.control.controllers.plans.failover import FailoverPolicy
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
 from orchestra.objects.nodes.reboots import FAILED, REBOOTING, Reboot, write_reboot
+from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.objects.temporary_replicas import NODE_SILENT, VOLUME_FAILOVER
 from orchestra.pb import core
@@ -43,9 +44,7 @@ def pod(
     made.status.phase = "Running"
     made.status.conditions.add(type="Ready", status="True")
     if tolerates is not None or for_ever:
-        toleration = made.spec.tolerations.add(
-            key=plans.UNREACHABLE_TAINT, operator="Exists", effect="NoExecute"
-        )
+        toleration = made.spec.tolerations.add(key=UNREACHABLE_TAINT, operator="Exists", effect="NoExecute")
         if tolerates is not None:
             toleration.tolerationSeconds = tolerates
     if leaving:
@@ -108,7 +107,7 @@ def test_conditions(agent: AgentState, before: core.Node, status: str, reason: s
     assert (condition.status, condition.reason) == (status, reason)
 
 
-LOST = ((plans.UNREACHABLE_TAINT, "NoSchedule"), (plans.UNREACHABLE_TAINT, "NoExecute"))
+LOST = ((UNREACHABLE_TAINT, "NoSchedule"), (UNREACHABLE_TAINT, "NoExecute"))
 
 
 @pytest.mark.parametrize(
@@ -119,7 +118,7 @@ LOST = ((plans.UNREACHABLE_TAINT, "NoSchedule"), (plans.UNREACHABLE_TAINT, "NoEx
         (AgentState.CONNECTED, node(("mine", "NoSchedule"), *LOST), [("mine", "NoSchedule")]),
         (AgentState.CONNECTED, node(cordoned=True), [(plans.UNSCHEDULABLE_TAINT, "NoSchedule")]),
         (AgentState.CONNECTED, node((plans.UNSCHEDULABLE_TAINT, "NoSchedule")), []),
-        (AgentState.RESTARTING, node(), [(plans.NOT_READY_TAINT, "NoSchedule")]),
+        (AgentState.RESTARTING, node(), [(NOT_READY_TAINT, "NoSchedule")]),
         (AgentState.AWAITED, node(*LOST), None),
         (AgentState.AWAITED, node(), None),
         (AgentState.LOST, node(*LOST), None),
@@ -167,7 +166,7 @@ def test_only_the_first_toleration_of_a_taint_counts(
     made = pod()
     made.spec.tolerations.add(operator="Exists", effect="NoExecute", tolerationSeconds=first)
     made.spec.tolerations.add(
-        key=plans.UNREACHABLE_TAINT, operator="Exists", effect="NoExecute", tolerationSeconds=second
+        key=UNREACHABLE_TAINT, operator="Exists", effect="NoExecute", tolerationSeconds=second
     )
     assert planned(observe(AgentState.LOST, made)).requeue_at_ns == (None if due_s is None else due_s * S)
 
