@@ -15,7 +15,6 @@ from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.daemon.local_store import boot_id
 from orchestra_agent.daemon.master_handler import MasterHandler
 from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.daemon.shutdown import RESTART_SECONDS, AgentShutdown
@@ -23,6 +22,7 @@ from orchestra_agent.daemon.tree import start_tree
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.node import user_ids
 from orchestra_agent.node.damaged_files import move_damaged_files
+from orchestra_agent.node.data_dir import boot_id
 from orchestra_agent.node.kubelet_root import prepare_kubelet_root, unmount_kubelet_root
 from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pods.managers import node_shutdown

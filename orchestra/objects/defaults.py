@@ -234,7 +234,7 @@ def set_if_empty(message: Message, field: str, value: str) -> None:
         setattr(message, field, value)
 
 
-def set_if_absent(message: Message, field: str, value: int) -> None:
-    """Sets an integer or boolean field to `value` if it is absent. An explicit 0 or false stays."""
+def set_if_absent(message: Message, field: str, value: int | str) -> None:
+    """Sets a field to `value` if it is absent. An explicit 0, false or "" stays, for validation to judge."""
     if not message.HasField(field):
         setattr(message, field, value)

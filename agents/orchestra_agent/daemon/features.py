@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.actor import OnDemand
 from orchestra.aio.loading import import_in_thread
-from orchestra_agent.daemon.local_store import NodeStateStore, boot_id
+from orchestra_agent.daemon.local_store import NodeStateStore
+from orchestra_agent.node.data_dir import boot_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

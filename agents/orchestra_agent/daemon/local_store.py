@@ -81,11 +81,6 @@ class StoredState(NamedTuple):
     taken_ports: bytes = b""
 
 
-def boot_id() -> str:
-    """Returns the id of the machine's current boot. Source: proc(5), random/boot_id."""
-    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-
-
 def without_transient_fields(pod: core.Pod, status: core.PodStatus) -> core.Pod:
     """Returns a copy of a pod with `status`, without fields such as readiness that are not worth a write."""
     trimmed = core.Pod()

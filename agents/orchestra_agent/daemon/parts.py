@@ -22,7 +22,7 @@ from orchestra.objects.pods.resources import amount_of
 from orchestra.pb import core
 from orchestra_agent.daemon import features
 from orchestra_agent.daemon.crash_loops import CrashLoopMonitor
-from orchestra_agent.daemon.local_store import NodeStateStore, StoredState, boot_id
+from orchestra_agent.daemon.local_store import NodeStateStore, StoredState
 from orchestra_agent.daemon.node_status import NodeStatus
 from orchestra_agent.daemon.persistence import Persistence
 from orchestra_agent.daemon.reporter import NodeReporter
@@ -44,7 +44,7 @@ from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.node import facts, memory, user_ids
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
-from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER
+from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER, boot_id
 from orchestra_agent.node.disk_health.monitor import DiskMonitor
 from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.reboots import Rebooter

@@ -70,3 +70,8 @@ def locked(data_dir: Path) -> Iterator[None]:
         yield
     finally:
         os.close(lock)
+
+
+def boot_id() -> str:
+    """Returns the id of the machine's current boot. Source: proc(5), random/boot_id."""
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

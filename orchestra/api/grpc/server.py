@@ -18,10 +18,9 @@ from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
 from orchestra.api.grpc.images import IMAGES, ImagesService
 from orchestra.api.grpc.leader_watch import WaitForLeaderChange
-from orchestra.api.grpc.logs import LogsService
 from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.objects import ObjectsService
-from orchestra.api.grpc.streams import StreamsService
+from orchestra.api.grpc.streams import LogsService, StreamsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.message_limits import with_value_limit
 from orchestra.api.requests.outbound import Outbound

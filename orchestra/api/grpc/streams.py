@@ -1,4 +1,4 @@
-"""The Streams gRPC service: exec, attach, port-forward and the kubelet's pages.
+"""The gRPC services Logs and Streams: logs, exec, attach, port-forward and the kubelet's pages.
 
 It authorizes a stream and runs admission on it. `PodStreams` then connects the caller with the agent, through
 the leader.
@@ -15,6 +15,7 @@ from orchestra.api.requests.pod_streams import PodStreams, right_to_open
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest
 from orchestra.pb import PARSE_ERRORS
+from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER
 
@@ -53,3 +54,18 @@ def _request_in(message: bytes) -> streams.StreamRequest:
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
         raise BadRequest("the first message has to say what to open: exec, attach, port, use or kubelet")
     return first.open
+
+
+class LogsService:
+    """Implements the Logs service. Every master runs it, not only the leader."""
+
+    def __init__(self, pod_streams: PodStreams) -> None:
+        self._pod_streams = pod_streams
+
+    async def Read(self, request: api.LogRequest, context: Context) -> AsyncGenerator[bytes, None]:
+        async with aclosing(self._pod_streams.log(request, context)) as chunks:
+            async for chunk in chunks:
+                yield chunk
+
+    async def ListDeleted(self, request: api.DeletedPodsRequest, context: Context) -> bytes:
+        return await self._pod_streams.deleted_pods(request, context)

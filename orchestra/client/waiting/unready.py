@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Final, cast
 from orchestra.base.errors import OrchestraError
 from orchestra.client.selecting import pods_of
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, JOB, POD, REPLICA_SET, ApiObject, kind_of
-from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from
+from orchestra.objects.times import ns_of
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.revisions import current_replica_set
 from orchestra.objects.workloads.rollouts import keeps_pods_running
@@ -148,5 +148,5 @@ async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[
 async def _probe_failures(client: "Client", namespace: str) -> dict[str, str]:
     """Returns the message of each pod's last failed probe, by the pod's uid."""
     answer = await client.list(EVENT, namespace, fields="reason=Unhealthy,involvedObject.kind=Pod")
-    events = sorted(answer.items, key=lambda event: time_ns(event.lastTimestamp))
+    events = sorted(answer.items, key=lambda event: ns_of(event.lastTimestamp))
     return {event.involvedObject.uid: event.message for event in events}

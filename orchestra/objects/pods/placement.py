@@ -148,3 +148,9 @@ def _compare_integers(operator: str, actual: str | None, values: list[str]) -> b
     left = int(actual)
     right = int(values[0])
     return left > right if operator == "Gt" else left < right
+
+
+def node_of(pod: core.Pod) -> str:
+    """Returns the node that a pod is bound to or is waiting to be bound to, or "" if there is none."""
+    # A DaemonSet's pod that is not bound yet names its node in its node affinity.
+    return pod.spec.nodeName or pinned_node(pod.spec.affinity.nodeAffinity)

@@ -4,6 +4,7 @@ A duration is printed with one or two units. For example, seconds are left out f
 """
 
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.times import ns_of
 from orchestra.pb import meta
 
 
@@ -42,14 +43,9 @@ def _two_units(large: int, large_unit: str, small: int, small_unit: str) -> str:
     return f"{large}{large_unit}{small}{small_unit}" if small else f"{large}{large_unit}"
 
 
-def time_ns(time: meta.Time | meta.MicroTime) -> int:
-    """Converts a timestamp to nanoseconds since the Unix epoch. An unset timestamp gives 0."""
-    return time.seconds * NS_PER_SECOND + time.nanos
-
-
 def time_since(time: meta.Time | meta.MicroTime, now_ns: int) -> str:
     """Formats the time that has passed since a timestamp, or returns `<unknown>` if it is unset."""
-    return time_since_ns(time_ns(time), now_ns)
+    return time_since_ns(ns_of(time), now_ns)
 
 
 def time_since_ns(then_ns: int, now_ns: int) -> str:

@@ -4,6 +4,7 @@ import re
 from typing import TYPE_CHECKING
 
 from orchestra.objects import names
+from orchestra.objects.defaults import set_if_absent
 from orchestra.objects.docs.admission import ADMISSION_DOCS
 from orchestra.objects.kinds import ObjectT
 from orchestra.objects.printers.labels import selector_text
@@ -56,7 +57,7 @@ class PolicyOrBindingStrategy(Strategy[ObjectT]):
 
 
 def set_policy_defaults(spec: "PolicySpecLike") -> None:
-    webhooks.default_if_unset(spec, "failurePolicy", "Fail")
+    set_if_absent(spec, "failurePolicy", "Fail")
     if spec.HasField("matchConstraints"):
         webhooks.set_resources_defaults(spec.matchConstraints)
 

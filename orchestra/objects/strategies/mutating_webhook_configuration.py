@@ -1,7 +1,7 @@
 """The strategy for MutatingWebhookConfiguration."""
 
+from orchestra.objects.defaults import set_if_absent
 from orchestra.objects.strategies.validating_webhook_configuration import WebhooksStrategy
-from orchestra.objects.validation.webhooks import default_if_unset
 from orchestra.pb import admissionregistration
 
 
@@ -11,7 +11,7 @@ class MutatingWebhooksStrategy(WebhooksStrategy[admissionregistration.MutatingWe
     def set_defaults(self, obj: admissionregistration.MutatingWebhookConfiguration) -> None:
         super().set_defaults(obj)
         for hook in obj.webhooks:
-            default_if_unset(hook, "reinvocationPolicy", "Never")
+            set_if_absent(hook, "reinvocationPolicy", "Never")
 
 
 STRATEGY = MutatingWebhooksStrategy()

@@ -8,8 +8,9 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.fencing import default_grace_seconds
 from orchestra.objects.pods.isolation import CONFINED, is_confined
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.printers.ages import age, time_ns, time_since, time_since_ns
+from orchestra.objects.printers.ages import age, time_since, time_since_ns
 from orchestra.objects.strategies.strategy import Strategy, Subresource
+from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta
 
 # The modules for validation and `describe` are imported inside the methods, so that `get pods` starts faster.
@@ -424,7 +425,7 @@ def _condition(pod: core.Pod, type_: str) -> core.PodCondition | None:
 
 def _last_restart_ns(container_status: core.ContainerStatus) -> int:
     return (
-        time_ns(container_status.lastState.terminated.finishedAt)
+        ns_of(container_status.lastState.terminated.finishedAt)
         if container_status.lastState.HasField("terminated")
         else 0
     )

@@ -30,7 +30,7 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
 
     def set_defaults(self, obj: _ConfigurationT) -> None:
         for hook in obj.webhooks:
-            webhooks.default_if_unset(hook, "failurePolicy", "Fail")
+            set_if_absent(hook, "failurePolicy", "Fail")
             set_if_absent(hook, "timeoutSeconds", 10)
             webhooks.set_match_defaults(hook, hook.rules)
             webhooks.set_client_defaults(hook.clientConfig)

@@ -7,8 +7,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from google.protobuf.message import Message
-
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.defaults import set_if_absent
@@ -72,23 +70,17 @@ def rule_warnings(hook: _Webhook, path: str) -> Iterator[Violation]:
                     yield Violation(rule_path, f"{resource}.{group} {why}")
 
 
-def default_if_unset(message: Message, field: str, value: str) -> None:
-    """Gives an unset string field a default. An explicit "" is kept, so that validation rejects it."""
-    if not message.HasField(field):
-        setattr(message, field, value)
-
-
 def set_match_defaults(
     match: _Webhook | admission.MatchResources, rules: Iterable[admission.RuleWithOperations]
 ) -> None:
     """Sets the defaults of the fields by which a webhook or a MatchResources selects requests."""
-    default_if_unset(match, "matchPolicy", "Equivalent")
+    set_if_absent(match, "matchPolicy", "Equivalent")
     for field in _SELECTORS:
         # An unset selector becomes an empty one, which matches everything.
         getattr(match, field).SetInParent()
     for rule in rules:
         # In protobuf, a rule's apiGroups, apiVersions, resources and scope are in the nested message `rule`.
-        default_if_unset(rule.rule, "scope", "*")
+        set_if_absent(rule.rule, "scope", "*")
 
 
 def set_resources_defaults(match: admission.MatchResources) -> None:

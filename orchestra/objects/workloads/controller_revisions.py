@@ -74,3 +74,8 @@ def owned_revisions(
         for each in revisions
         if any(reference.controller and reference.uid == uid for reference in each.metadata.ownerReferences)
     )
+
+
+def revision_of(pod: core.Pod) -> str:
+    """Returns the revision that a pod was made from: its name for a StatefulSet, its hash for a DaemonSet."""
+    return pod.metadata.labels.get(REVISION_LABEL, "")

@@ -11,8 +11,9 @@ from orchestra.pb.faults_v1_holders_pb2 import HeldFault, Order
 from orchestra_agent.features.chaos import processes
 from orchestra_agent.features.chaos.packets import PacketRules, remove_leftover_rules
 from orchestra_agent.features.chaos.processes import EFFECT_SECONDS, NoEffect, holds_within
-from orchestra_agent.features.chaos.records import RecordFile, boot_id, record_paths
+from orchestra_agent.features.chaos.records import RecordFile, record_paths
 from orchestra_agent.features.chaos.waiter import feed_watchdog
+from orchestra_agent.node.data_dir import boot_id
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.spawner.linux import process_tags
 

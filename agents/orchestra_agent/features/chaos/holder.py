@@ -24,8 +24,9 @@ from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra_agent.features.chaos.effects import FaultEffects, undo_abandoned
 from orchestra_agent.features.chaos.packets import HOLDER_MARK
 from orchestra_agent.features.chaos.processes import NoEffect
-from orchestra_agent.features.chaos.records import RecordFile, boot_id
+from orchestra_agent.features.chaos.records import RecordFile
 from orchestra_agent.features.chaos.reports import Reporter
+from orchestra_agent.node.data_dir import boot_id
 
 log = logging.get_logger("faults")
 

@@ -19,7 +19,8 @@ from orchestra.base.errors import OrchestraError, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra_agent.features.chaos import own_process
-from orchestra_agent.features.chaos.records import RecordFile, boot_id, record_path, record_paths
+from orchestra_agent.features.chaos.records import RecordFile, record_path, record_paths
+from orchestra_agent.node.data_dir import boot_id
 from orchestra_agent.node.user_ids import owns_network
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.linux import process_tags

@@ -15,10 +15,6 @@ from orchestra_agent.node.data_dir import FAULTS_FOLDER
 _BYTES_MAX = 16 << 20
 
 
-def boot_id() -> str:
-    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-
-
 def record_path(data_dir: Path, fault_id: str) -> Path:
     return data_dir / FAULTS_FOLDER / fault_id
 

@@ -35,13 +35,13 @@ from orchestra.control.controllers.start_order.plan import (
     is_exclusive,
     plan,
 )
-from orchestra.control.controllers.workloads.plans.daemon_sets import node_of
 from orchestra.informers import BY_CONTROLLER, Informer, latest
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.lifecycle import requests
 from orchestra.objects.pods.phases import START_QUEUED, STATE_PREFIX
+from orchestra.objects.pods.placement import node_of
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.start_order import SERVICE_LABEL, START_ORDER_GATE, has_start_order_gate
 from orchestra.objects.selectors import selector_from_map

@@ -29,12 +29,12 @@ from orchestra.control.controllers.workloads.plans.daemon_set_rollouts import Da
 from orchestra.control.controllers.workloads.plans.daemon_sets import (
     DaemonSetGeneration,
     is_relevant_node_change,
-    node_of,
 )
 from orchestra.control.controllers.workloads.plans.replica_sets import ReplicaFailure
 from orchestra.control.controllers.workloads.pod_control import PodControl
 from orchestra.informers.change_detection import METADATA
 from orchestra.objects.kinds import DAEMON_SET, NODE, POD
+from orchestra.objects.pods.placement import node_of
 from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.controller_revisions import hash_of
 from orchestra.pb import apps, core

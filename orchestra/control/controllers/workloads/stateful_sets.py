@@ -35,12 +35,13 @@ from orchestra.control.controllers.workloads.controller_revisions import Revisio
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans import backoff, stateful_sets
 from orchestra.control.controllers.workloads.plans.replica_sets import ReplicaFailure, wanted_replicas
-from orchestra.control.controllers.workloads.plans.stateful_sets import StatefulSetObserved, revision_of
+from orchestra.control.controllers.workloads.plans.stateful_sets import StatefulSetObserved
 from orchestra.control.controllers.workloads.pod_control import PodChanges, PodControl
 from orchestra.control.controllers.workloads.stateful_set_claims import StatefulSetClaims
 from orchestra.informers.change_detection import NO_PART
 from orchestra.objects.kinds import NODE, POD, STATEFUL_SET
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.workloads.controller_revisions import revision_of
 from orchestra.objects.workloads.stateful_sets import split_ordinal
 from orchestra.pb import apps, core
 

@@ -28,7 +28,7 @@ from orchestra.features.compose.containers import ServiceContainer
 from orchestra.objects.kinds import EVENT, POD, SERVICE
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.start_order import SERVICE_LABEL
-from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.times import ns_of
 from orchestra.pb import core
 
 _POLL_SECONDS: Final = 0.02
@@ -164,6 +164,6 @@ async def _last_log_lines(deployed: DeployedProject, container: ServiceContainer
 async def _newest_warning(deployed: DeployedProject, fields: str, known_text: str) -> list[str]:
     """Returns the newest warning Event that a field selector matches, unless `known_text` has its message."""
     events = await deployed.client.list(EVENT, deployed.namespace, fields=f"type=Warning,{fields}")
-    newest = sorted(events, key=lambda event: time_ns(event.lastTimestamp))[-1:]
+    newest = sorted(events, key=lambda event: ns_of(event.lastTimestamp))[-1:]
     known = known_text.lower()
     return [f"  {it.message}" for it in newest if it.message.removeprefix("Error: ").lower() not in known]

@@ -29,6 +29,7 @@ from orchestra.features.compose.conversion.unapplied import refuse
 from orchestra.features.compose.model import Mount
 from orchestra.features.compose.project import KeyPath
 from orchestra.objects.volumes.backups import EXCLUDE, entries_of, pattern_below, settings_of
+from orchestra.objects.volumes.host_paths import normalized
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.replica_claims import (
     FROM_IMAGE,
@@ -116,7 +117,7 @@ class _Mounts:
                     mount["read_only"] = mount.get("read_only", False) or text.endswith(":ro")
                     entries[target] = entry._replace(mount=mount)
         for index, mount in enumerate(member.service.get("volumes", ())):
-            target = _normalize_target(mount.get("target", ""))
+            target = normalized(mount.get("target", ""))
             if target == "/":
                 self._context.error(
                     member.path("volumes", index), "needs a path in the container other than /"
@@ -141,7 +142,7 @@ class _Mounts:
             volumes = filter(None, map(anonymous_volume_of, claims))
             targets = {each.target for each in volumes if each.service == member.name}
         else:
-            targets = set(map(_normalize_target, facts.volumes))
+            targets = set(map(normalized, facts.volumes))
         return sorted(each for each in targets - covered - {"/"} if not each.startswith(_KERNEL_FOLDERS))
 
     def _as_bind_mount(self, member: Member, target: str, entry: _Entry) -> BindMount | None:
@@ -396,10 +397,6 @@ def _mount(
     )
 
 
-def _normalize_target(target: str) -> str:
-    return posixpath.normpath("/" + target.lstrip("/"))
-
-
 def is_unsaved(
     context: Context, member: Member, target: str, *, is_from_image: bool, is_global: bool
 ) -> bool:
@@ -420,4 +417,4 @@ def is_unsaved(
         return source.HasField("emptyDir") or (is_global and source.HasField("persistentVolumeClaim"))
     facts = context.target.images.get(deployed[0].image)
     # An unknown earlier version of the image probably has the same VOLUMEs.
-    return is_from_image if facts is None else target in map(_normalize_target, facts.volumes)
+    return is_from_image if facts is None else target in map(normalized, facts.volumes)

@@ -35,9 +35,9 @@ from orchestra.objects.pods.readiness import (
     is_site_cut_off,
 )
 from orchestra.objects.pods.start_order import SERVICE_LABEL
-from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.pod import summary_of
 from orchestra.objects.temporary_replicas import is_silent_original
+from orchestra.objects.times import ns_of
 from orchestra.objects.volumes.copies import Copies, read_copies, title
 from orchestra.objects.volumes.host_paths import IS_HALF_RESTORED
 from orchestra.objects.workloads import jobs
@@ -124,7 +124,7 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
 def _was_last_restarted_by_crash(pod: core.Pod) -> bool:
     statuses = (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
     exits = (each.lastState.terminated for each in statuses)
-    return max(exits, key=lambda each: time_ns(each.finishedAt)).reason not in _NO_CRASH_REASONS
+    return max(exits, key=lambda each: ns_of(each.finishedAt)).reason not in _NO_CRASH_REASONS
 
 
 def _cannot_mount(pod: core.Pod) -> bool:
@@ -134,8 +134,8 @@ def _cannot_mount(pod: core.Pod) -> bool:
 
 def unready_since_ns(pod: core.Pod) -> int:
     """Returns when a pod that is not ready was last ready, or else when it was created."""
-    changes = (time_ns(each.lastTransitionTime) for each in pod.status.conditions if each.type == "Ready")
-    return max(time_ns(pod.metadata.creationTimestamp), *changes, 0)
+    changes = (ns_of(each.lastTransitionTime) for each in pod.status.conditions if each.type == "Ready")
+    return max(ns_of(pod.metadata.creationTimestamp), *changes, 0)
 
 
 def of_workload(
@@ -240,7 +240,7 @@ def _of_running_service(job: batch.Job, pods_per_state: Mapping[int, int]) -> He
 def last_finished_job(child_jobs: Sequence[batch.Job]) -> batch.Job | None:
     """Returns the newest of a CronJob's Jobs that has finished, or None."""
     ended = (each for each in child_jobs if jobs.finished_condition(each) is not None)
-    return max(ended, key=lambda job: time_ns(job.metadata.creationTimestamp), default=None)
+    return max(ended, key=lambda job: ns_of(job.metadata.creationTimestamp), default=None)
 
 
 def _of_cron_job(

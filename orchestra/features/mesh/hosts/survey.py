@@ -16,9 +16,8 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.features.mesh.hosts import topology
 from orchestra.features.mesh.hosts.checks import implementation_findings
-from orchestra.features.mesh.hosts.new_masters import masters_at_other_sites
 from orchestra.features.mesh.hosts.status import read_status
-from orchestra.features.mesh.hosts.topology import Answers, Probe, SurveyedHost
+from orchestra.features.mesh.hosts.topology import Answers, Probe, SurveyedHost, masters_at_other_sites
 from orchestra.hosts.doctor.purpose import MachinePurpose, RolePort
 from orchestra.hosts.fleet.features import Survey
 from orchestra.hosts.fleet.operation import FleetOperation

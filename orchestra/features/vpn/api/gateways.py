@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network, ip_address, ip_network
 from typing import Final
 
+from orchestra.base.addresses import host_port
 from orchestra.base.errors import BadRequest, PreconditionFailed
 from orchestra.control.home.nodes import away_nodes
 from orchestra.features.mesh.control.placement import location_of, site_of
@@ -114,11 +115,6 @@ def default_node(nodes: Sequence[core.Node]) -> str:
     return with_keys if with_keys and relay_for(with_keys, nodes) else suitable[0]
 
 
-def join_endpoint(host: str, port: int) -> str:
-    """Returns HOST:PORT, with an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
 def parse_endpoint(text: str) -> str:
     """Turns HOST or HOST:PORT into HOST:PORT. Raises: BadRequest."""
     host = text
@@ -133,7 +129,7 @@ def parse_endpoint(text: str) -> str:
     is_port = port.isascii() and port.isdecimal() and len(port) <= 5 and not names.port_number(int(port))
     if not is_port or not (is_name or not ip_problem(host)):
         raise BadRequest(f"the endpoint must be HOST or HOST:PORT, with a name or an IP address: {text!r}")
-    return join_endpoint(host, int(port))
+    return host_port(host, int(port))
 
 
 def _conflict(cidr: IPv4Network, cluster: Sequence[IpNetwork], nodes: Iterable[core.Node]) -> str:
@@ -219,7 +215,7 @@ def gateway_status(
         (each for each in external if not ip_problem(each)), reported
     )
     if host and not gateway.endpoint:
-        status.gateway.endpoint = join_endpoint(host, vpn.VPN_PORT)
+        status.gateway.endpoint = host_port(host, vpn.VPN_PORT)
     # The pods' ranges are needed for headless Services.
     own = (ip_network(vpn.gateway_address(cidr, version)) for version in versions)
     status.routes.extend(str(each) for each in (*own, *service_cidrs, *ranges.pods))

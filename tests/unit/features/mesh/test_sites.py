@@ -9,9 +9,8 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.daemons.master_question import is_on_own_lan
 from orchestra.features.mesh.hosts import topology
 from orchestra.features.mesh.hosts.checks import implementation_findings, mesh_firewall_findings
-from orchestra.features.mesh.hosts.new_masters import masters_at_other_sites
 from orchestra.features.mesh.hosts.status import pair_that_needs, path_problems
-from orchestra.features.mesh.hosts.topology import SurveyedHost
+from orchestra.features.mesh.hosts.topology import SurveyedHost, masters_at_other_sites
 from orchestra.features.mesh.model import invitations
 from orchestra.hosts.doctor.between_hosts import ExaminedHost, between_hosts_findings, paths_to_probe
 from orchestra.hosts.doctor.facts import MachineFacts

@@ -305,33 +305,27 @@ def _endpoint(observed: EndpointsObserved, pod: core.Pod, address: str) -> disco
 
 def _ports(service: core.Service, pod: core.Pod) -> tuple[_Port, ...]:
     ports = []
-    declared = _declared_ports(pod)
+    declared = declared_ports(pod)
     for port in service.spec.ports:
         protocol = port.protocol or "TCP"
-        number = _resolve_from_declared(port, declared)
+        number = resolve_port(port, declared)
         if number:
             ports.append(_Port(port.name, protocol, number, port.appProtocol))
     return tuple(ports)
 
 
-def resolve_port(pod: core.Pod, port: core.ServicePort) -> int | None:
-    """Returns the port at which a pod serves a Service's port.
+def resolve_port(port: core.ServicePort, declared: Mapping[tuple[str, str | int], int]) -> int | None:
+    """Returns the port at which a pod with these `declared_ports` serves a Service's port.
 
     That is the host port that the container was assigned, if any, and otherwise the target port. Returns None
     for a named target port that no container or sidecar declares.
     """
-    return _resolve_from_declared(port, _declared_ports(pod))
-
-
-def _resolve_from_declared(
-    port: core.ServicePort, declared: Mapping[tuple[str, str | int], int]
-) -> int | None:
     target = intstr.value_of(port.targetPort) if port.HasField("targetPort") else 0
     target = target or port.port
     return declared.get((port.protocol or "TCP", target), target if isinstance(target, int) else None)
 
 
-def _declared_ports(pod: core.Pod) -> dict[tuple[str, str | int], int]:
+def declared_ports(pod: core.Pod) -> dict[tuple[str, str | int], int]:
     """Maps (protocol, port name or number) to the port that reaches it. The first declaration wins."""
     host_ports = _host_ports(pod)
     ports: dict[tuple[str, str | int], int] = {}

@@ -23,11 +23,11 @@ from orchestra.control.controllers.plans.pods import (
 )
 from orchestra.control.controllers.workloads.plans.replica_sets import next_available_at, ready_in_future
 from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
-from orchestra.objects.pods.placement import pin_to_node, pinned_node, selects_node
+from orchestra.objects.pods.placement import pin_to_node, selects_node
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready
 from orchestra.objects.strategies.daemon_set import GENERATION_LABEL, uses_surge
 from orchestra.objects.times import ns_of
-from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, revision_of
 from orchestra.pb import apps, core
 
 _NO_NETWORK_TAINT = lifecycle.PRESSURE_TAINTS["NetworkUnavailable"]
@@ -92,16 +92,6 @@ def _add_tolerations(spec: core.PodSpec) -> None:
     spec.tolerations.extend(
         core.Toleration(key=key, operator="Exists", effect=effect) for key, effect in added
     )
-
-
-def node_of(pod: core.Pod) -> str:
-    """Returns the node that a pod is bound to or is waiting to be bound to, or "" if there is none."""
-    return pod.spec.nodeName or pinned_node(pod.spec.affinity.nodeAffinity)
-
-
-def revision_of(pod: core.Pod) -> str:
-    """Returns the hash of the template that a pod was made from."""
-    return pod.metadata.labels.get(REVISION_LABEL, "")
 
 
 def is_relevant_node_change(old: core.Node | None, new: core.Node | None) -> bool:

@@ -32,7 +32,7 @@ from orchestra.control.controllers.workloads.plans.replica_sets import (
 )
 from orchestra.objects import intstr
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, template_in
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, revision_of, template_in
 from orchestra.objects.workloads.replica_claims import use_own_claims
 from orchestra.objects.workloads.stateful_sets import (
     POD_INDEX_LABEL,
@@ -80,11 +80,6 @@ class StatefulSetPlan:
     # surplus pod the owner of its PersistentVolumeClaims, so that they are deleted with it. It does not do
     # that while the pod is waiting.
     waiting: Collection[int] = ()
-
-
-def revision_of(pod: core.Pod) -> str:
-    """Returns the name of the revision that the pod was made from."""
-    return pod.metadata.labels.get(REVISION_LABEL, "")
 
 
 def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:

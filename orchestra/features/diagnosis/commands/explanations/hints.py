@@ -16,8 +16,8 @@ from orchestra.cli.session import Session
 from orchestra.objects.kinds import EVENT, POD, ApiObject, kind_of
 from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
 from orchestra.objects.pods.start_order import has_start_order_gate
-from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.objects.times import ns_of
 from orchestra.pb import core
 
 log = get_logger("cli")
@@ -66,7 +66,7 @@ async def nearest_node_message(session: Session, pod: core.Pod) -> str:
     except ApiError as error:
         log.debug("cannot list the events of a pod", error=error)
         return ""
-    latest = max(events, key=lambda event: time_ns(event.lastTimestamp), default=core.Event())
+    latest = max(events, key=lambda event: ns_of(event.lastTimestamp), default=core.Event())
     # The message ends with " See: " and a suggested command, which is cut off.
     return latest.message.partition(" See: ")[0]
 

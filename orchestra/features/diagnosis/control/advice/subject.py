@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.label_keys import affinity_terms
-from orchestra.objects.pods.placement import pinned_node
+from orchestra.objects.pods.placement import node_of
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
@@ -95,7 +95,7 @@ class SchedulingSubject:
                 yield PlacementStep(pod, before=old[gone_count : len(old) - staying])
                 gone_count = len(old) - staying
             return
-        identity_of = _node_of if self.order is ReplacementOrder.BY_NODE else _name_of
+        identity_of = node_of if self.order is ReplacementOrder.BY_NODE else _name_of
         uids = {identity_of(pod): [pod.metadata.uid] for pod in self.outdated}
         for pod in self.waiting:
             old = uids.get(identity_of(pod), [])
@@ -124,11 +124,6 @@ def draft_uid(name: str) -> str:
 def is_draft(obj: ApiObject) -> bool:
     """Whether a pod or a claim exists only in the simulation."""
     return bool(obj.metadata.uid.startswith(_DRAFT_UID_PREFIX))
-
-
-def _node_of(pod: core.Pod) -> str:
-    # A DaemonSet's pod that is not bound yet names its node in its node affinity.
-    return pod.spec.nodeName or pinned_node(pod.spec.affinity.nodeAffinity)
 
 
 def _name_of(pod: core.Pod) -> str:

@@ -9,7 +9,7 @@ from orchestra.control.scheduling.formatting import abbreviated_list, count_text
 from orchestra.objects import intstr
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.start_order import SERVICE_LABEL
-from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.times import ns_of
 from orchestra.pb import core
 
 # No program starts with less, so a smaller limit has the wrong unit.
@@ -109,7 +109,7 @@ def _early_exit(symptoms: Symptoms) -> Iterator[Mistake]:
     pod = symptoms.pod
     ended = _last_exit(symptoms.status)
     must_keep_running = pod.spec.restartPolicy == "Always" and symptoms.spec in pod.spec.containers
-    was_short = time_ns(ended.finishedAt) - time_ns(ended.startedAt) < _SHORT_RUN_NS
+    was_short = ns_of(ended.finishedAt) - ns_of(ended.startedAt) < _SHORT_RUN_NS
     # A server that a probe has stopped may also exit with 0.
     was_stopped = any(each.startswith(("Liveness", "Startup")) for each in symptoms.probe_failures)
     if must_keep_running and ended.reason == "Completed" and was_short and not was_stopped:

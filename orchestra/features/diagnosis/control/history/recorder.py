@@ -30,7 +30,7 @@ from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.families import RevisionedObject
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.applications import ObjectName, application_of, controller_of
 from orchestra.objects.workloads.rollouts import ROLLOUT_KINDS, progress_of
 from orchestra.objects.workloads.templates import same_template
@@ -64,7 +64,7 @@ def timeline_entry_of(event: core.Event, now: float) -> pb.Mark:
     texts = (about.namespace, about.name, about.kind, api_group)
     return pb.Mark(
         id=event.metadata.uid,
-        time=min(now, next(filter(None, map(time_ns, times)), 0) / NS_PER_SECOND),
+        time=min(now, next(filter(None, map(ns_of, times)), 0) / NS_PER_SECOND),
         type=pb.Mark.EVENT,
         subject=ObjectName(*(text[:_NAME_CHARS_MAX] for text in texts)).ref,
         warning=event.type == "Warning",
@@ -137,7 +137,7 @@ class TimelineRecorder:
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if old is None or new is None or is_ready(new) == is_ready(old):
             return
-        is_new = self._now() < time_ns(new.metadata.creationTimestamp) / NS_PER_SECOND + _JOINING_SECONDS
+        is_new = self._now() < ns_of(new.metadata.creationTimestamp) / NS_PER_SECOND + _JOINING_SECONDS
         if not is_ready(new):
             self._record(pb.Mark.FAILOVER, new, "NodeLost", "The node was lost.")
         # A new node that becomes ready gets an entry only if it had stopped reporting (the status Unknown).

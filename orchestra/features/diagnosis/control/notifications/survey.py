@@ -25,8 +25,8 @@ from orchestra.objects import kinds
 from orchestra.objects.findings.finding import abbreviate_names, headline
 from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.pod import summary_of
+from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.applications import STATIC_PODS, ObjectName
 from orchestra.pb import batch, core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -81,7 +81,7 @@ class Survey:
             node = self._node(ObjectName.from_ref(problem.subject))
             if node is not None and not is_ready(node):
                 changes = (it.lastTransitionTime for it in node.status.conditions if it.type == "Ready")
-                self._dead_nodes[node.metadata.name] = max(map(time_ns, changes), default=0)
+                self._dead_nodes[node.metadata.name] = max(map(ns_of, changes), default=0)
         wanted = []
         for key, problem in self._problems.items():
             await yield_if_due()
@@ -119,7 +119,7 @@ class Survey:
             # An unschedulable pod may replace one of a dead node, unless its workload is younger than that.
             owner = self._workload(application)
             last = max(self._dead_nodes, key=self._dead_nodes.__getitem__)
-            if owner is not None and time_ns(owner.metadata.creationTimestamp) <= self._dead_nodes[last]:
+            if owner is not None and ns_of(owner.metadata.creationTimestamp) <= self._dead_nodes[last]:
                 nodes = (nodes - {""}) or {last}
         return min(nodes, default="") if nodes <= self._dead_nodes.keys() else ""
 

@@ -18,7 +18,7 @@ from orchestra.control.controllers.workloads.plans import (
     stateful_set_claims,
     stateful_sets,
 )
-from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration, node_of
+from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration
 from orchestra.features.diagnosis.control.advice.commands import spec_of, target_of
 from orchestra.features.diagnosis.control.advice.subject import ReplacementOrder, SchedulingSubject, draft_uid
 from orchestra.features.diagnosis.control.placement.admission import admit_draft, is_excused
@@ -26,7 +26,7 @@ from orchestra.features.diagnosis.control.placement.cluster_reader import Cluste
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.pods.placement import pin_to_node
+from orchestra.objects.pods.placement import node_of, pin_to_node
 from orchestra.objects.pods.resources import may_need_claims
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import claim_names

@@ -49,7 +49,7 @@ from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.network.gateways import CONTROLLER, GROUP
 from orchestra.objects.network.ingress_classes import OWN_CLASS, class_of, served_names
-from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import networking
@@ -163,7 +163,7 @@ class EntryPointChecks:
         return entry
 
     def _is_younger(self, obj: ApiObject, age_ns: int) -> bool:
-        return self._now_ns < time_ns(obj.metadata.creationTimestamp) + age_ns
+        return self._now_ns < ns_of(obj.metadata.creationTimestamp) + age_ns
 
     def _check_ingress(self, ingress: networking.Ingress) -> EntryPoint:
         name = ObjectName.of(ingress)

@@ -40,8 +40,8 @@ from orchestra.objects.network.published_ports import (
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.objects.pods.lifecycle.states import is_idle_on_request
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from_map
+from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.applications import ObjectName, application_of_pod
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core
@@ -333,7 +333,7 @@ class ServiceChecks:
         which = "No running pod" if states else "No pod"
         text = f"{which} has the labels {selectors.labels_text(service.spec.selector)}, so it cannot answer."
         is_recent = (
-            pb.LEAVING in states or self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
+            pb.LEAVING in states or self._now_ns < ns_of(service.metadata.creationTimestamp) + GRACE_NS
         )
         advice = "Compare its selector with the labels of the pods in its own namespace."
         command_line = f"orchestra get pods --show-labels -n {service.metadata.namespace}"

@@ -16,7 +16,7 @@ from orchestra.features.diagnosis.control.route_checks.sockets import PodSockets
 from orchestra.objects import intstr, kinds
 from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.pods.start_order import SERVICE_LABEL
-from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.times import ns_of
 from orchestra.objects.traffic.peers import canonical_address, named_ports
 from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
@@ -46,7 +46,7 @@ class ProbedEndpoint(NamedTuple):
     def is_starting(self) -> bool:
         """Whether a container had run for under GRACE_NS when probed, and so might not listen yet."""
         statuses = (*self.pod.status.containerStatuses, *self.pod.status.initContainerStatuses)
-        started_ns = max((time_ns(each.state.running.startedAt) for each in statuses), default=0)
+        started_ns = max((ns_of(each.state.running.startedAt) for each in statuses), default=0)
         return self.pod_sockets.time_ns < started_ns + GRACE_NS
 
 

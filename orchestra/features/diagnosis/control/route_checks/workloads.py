@@ -15,8 +15,8 @@ from orchestra.objects import kinds
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import RevisionedObject
 from orchestra.objects.pods.start_order import SERVICE_LABEL
-from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from_map
+from orchestra.objects.times import ns_of
 from orchestra.objects.traffic.indexes import LabelIndex
 from orchestra.objects.workloads.applications import ObjectName
 from orchestra.objects.workloads.rollouts import progress_of
@@ -74,7 +74,7 @@ class ServiceWorkloads:
         workload = await self._intended_workload(service)
         if workload is None:
             return None
-        is_recent = self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
+        is_recent = self._now_ns < ns_of(service.metadata.creationTimestamp) + GRACE_NS
         return selectors.wrong_selector(service, workload, is_recent=is_recent)
 
     async def _intended_workload(self, service: core.Service) -> RevisionedObject | None:

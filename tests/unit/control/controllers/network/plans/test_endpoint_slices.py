@@ -83,7 +83,7 @@ class Slices:
     ],
 )
 def test_ports(target: int | str, made: core.Pod, expected: int | None) -> None:
-    assert plans.resolve_port(made, service(target).spec.ports[0]) == expected
+    assert plans.resolve_port(service(target).spec.ports[0], plans.declared_ports(made)) == expected
 
 
 def test_conditions() -> None:
@@ -166,7 +166,7 @@ def test_a_port_name_is_found_in_a_sidecar_but_not_in_an_init_container(
 ) -> None:
     made = pod("a")
     made.spec.initContainers.add(name="side", restartPolicy=policy).ports.add(name="auth", containerPort=4180)
-    assert plans.resolve_port(made, service("auth").spec.ports[0]) == expected
+    assert plans.resolve_port(service("auth").spec.ports[0], plans.declared_ports(made)) == expected
 
 
 def test_a_sidecar_in_the_nodes_network_is_reached_at_the_port_that_it_was_given() -> None:
@@ -175,7 +175,9 @@ def test_a_sidecar_in_the_nodes_network_is_reached_at_the_port_that_it_was_given
     sidecar.ports.add(name="auth", containerPort=4180)
     after = core.Pod.FromString(before.SerializeToString())
     after.status.initContainerStatuses.add(name="side").ports.add(containerPort=4180, hostPort=31000)
-    assert [plans.resolve_port(after, service(it).spec.ports[0]) for it in ("auth", 4180)] == [31000, 31000]
+    assert [
+        plans.resolve_port(service(it).spec.ports[0], plans.declared_ports(after)) for it in ("auth", 4180)
+    ] == [31000, 31000]
     assert plans.pod_change_affects_slices(before, after)
 
 

@@ -4,9 +4,10 @@ import pytest
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.workloads.plans.daemon_set_rollouts import DaemonRollout
-from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration, node_of, plan
+from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration, plan
 from orchestra.control.scheduling.algorithm import cycle as cycle_module
 from orchestra.control.scheduling.model.pod_shape import shape_of
+from orchestra.objects.pods.placement import node_of
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import apps
 from tests.unit.control.scheduling.algorithm.test_cycle import cluster, node
