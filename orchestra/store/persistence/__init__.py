@@ -2,7 +2,6 @@
 
 This package handles file formats, checksums, syncing and recovery after a crash. It treats the contents of
 records as opaque bytes; `store/replication/storage` gives them their meaning. The log and the snapshots are
-accessed through the `Disk` protocol, so that tests can substitute a simulated disk that injects faults.
-
-Start with `records.py` (the file format), then read `wal.py` and `snapshots.py`.
+accessed through the `Disk` protocol, so that tests can substitute a simulated disk that injects faults. Start
+with `records.py`.
 """

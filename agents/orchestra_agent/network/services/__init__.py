@@ -1,4 +1,1 @@
-"""The node's copy of the cluster's Services and EndpointSlices, and which endpoints get a Service's traffic.
-
-Start reading at `catalog.py`.
-"""
+"""The node's copy of Services and EndpointSlices, and which endpoints get traffic. Start at `catalog.py`."""

@@ -1,4 +1,1 @@
-"""Creates and removes a pod's sandbox: the namespaces, addresses and ports that its containers share.
-
-Start reading at `sandbox.py`.
-"""
+"""A pod's sandbox: the namespaces, addresses and ports that its containers share. Start at `sandbox.py`."""

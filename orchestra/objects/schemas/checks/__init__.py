@@ -1,8 +1,6 @@
 """Validates the schemas of a CustomResourceDefinition when it is written.
 
-The entry point is `check_schemas`, which runs three stages for each version of the definition. `structure.py`
-checks that the schema is structural, `defaults.py` checks its default values, and `costs.py` compiles its CEL
-rules and checks their estimated cost. The work is limited by a budget of steps.
+Start at `check_schemas`. The work is limited by a budget of steps.
 """
 
 import re

@@ -1,4 +1,1 @@
-"""The checks that each request passes before its handler runs, like kube-apiserver's filter chain.
-
-Start at `guard.py`, which takes one request through them.
-"""
+"""The checks of each request before its handler, like kube-apiserver's filter chain. Start at `guard.py`."""

@@ -1,4 +1,1 @@
-"""The controller of the Gateway API (standard channel); see docs/how-to/gateways.md.
-
-Start reading at `plans/planner.py`.
-"""
+"""The Gateway API's controller (standard channel). Start at `plans/planner.py`."""

@@ -22,7 +22,13 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import sites_v1_pb2 as sites
 
 ROOT = Path(__file__).resolve().parents[5]
-WRITERS = ("agents/orchestra_agent", "orchestra/control", "orchestra/features", "orchestra/objects/nodes", "orchestra/objects/pods")
+WRITERS = (
+    "agents/orchestra_agent",
+    "orchestra/control",
+    "orchestra/features",
+    "orchestra/objects/nodes",
+    "orchestra/objects/pods",
+)
 NODES = ("a", "b", "c")
 
 

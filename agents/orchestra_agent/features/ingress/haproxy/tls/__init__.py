@@ -1,4 +1,1 @@
-"""Plans what the ingress proxy does with a connection before any HTTP request: handshakes and passthrough.
-
-Start reading at `connections.py`.
-"""
+"""Plans the ingress proxy's TLS handshakes and passthrough. Start at `connections.py`."""
