@@ -115,7 +115,7 @@ async def connect_gate(
 ) -> ObjectStore:
     """Connects the gate to the store, and returns the object store of the APIs.
 
-    Raises: OrchestraError.
+    Without `record_deployers`, Docker's socket shows a pod nothing. Raises: OrchestraError.
     """
     gate = backend.gate
     keys = backend.gate.keys

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class FeatureServices:
-    """Adds the services that need no access control to a server, before it starts.
+    """Adds the features' services to a server, before it starts. The server's guard checks their calls.
 
     `registry` is None if this master stores no images.
     """

@@ -88,7 +88,7 @@ class AgentsService(LeaderService["AgentHub"]):
         self._hub: AgentHub | None = None
         # The tasks of the streaming calls that must end when this master gains or loses the leadership.
         self._calls: set[asyncio.Task[Any]] = set()
-        # Loads the code that answers `QueryContainers`. It is None on a server without access control.
+        # Loads the code that answers `QueryContainers`. With None, that method is refused.
         self.container_queries: Callable[[], Awaitable[AnswerQuery]] | None = None
 
     @property
@@ -208,7 +208,7 @@ class AgentsService(LeaderService["AgentHub"]):
         if (hub := self._hub) is None:
             answers = self.forwarding.stream(_AGENTS, "QueryContainers", request, context)
         elif self.container_queries is None:
-            raise NotSupported("this server has no access control, so it does not serve Docker's socket")
+            raise NotSupported("this master does not serve Docker's socket")
         else:
             answers = (await self.container_queries())(hub, request)
         with TrackedCall(self._calls):

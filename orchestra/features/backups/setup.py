@@ -68,7 +68,7 @@ class MasterBackups:
 
     def start(self, supervisor: Supervisor) -> None:
         """Lets the services answer, once the control plane's code is loaded."""
-        self._api.ledger.parts = LedgerParts(self._reporter, self._switch, self._chooser)
+        self._api.ledger.parts = LedgerParts(self._reporter, self._switch, self._load_coverage)
         self._api.recovery.recoverer = self._recoverer
         if self._backend.member is not None:
             supervisor.start("saved-flags", partial(keep_saved, self._backend.store, self._live))
@@ -171,7 +171,7 @@ class MasterBackups:
             )
         return self._recovery
 
-    async def _chooser(self) -> "Coverage":
+    async def _load_coverage(self) -> "Coverage":
         await import_in_thread("orchestra.features.backups.control.coverage.service")
         from orchestra.features.backups.control.coverage.service import Coverage
 
@@ -186,5 +186,5 @@ class MasterBackups:
         setting = Range(BACKUP_SETTING, serializable=True)
         if self._settings.backups is None and not (await self._backend.store.range(setting)).kvs:
             return Report()
-        of_data = partial((await self._chooser()).problems, informers)
+        of_data = partial((await self._load_coverage()).problems, informers)
         return await (await self._reporter()).summary(of_data)

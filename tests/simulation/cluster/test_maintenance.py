@@ -33,7 +33,8 @@ class Scene:
         world = self.world
 
         def start_maintenance(backend, plane, supervisor):
-            supervisor.start("controller/reboot", reboots_controller(backend, lambda: self.settings, plane))
+            reboots = reboots_controller(backend, lambda: self.settings, plane, plane.volume_observer)
+            supervisor.start("controller/reboot", reboots)
             supervisor.start("rebalancer", rebalancer(lambda: self.settings, plane).run)
 
         world.masters.maintenance = start_maintenance

@@ -45,7 +45,7 @@ def reboots_controller(
     backend: StoreBackend,
     settings: Callable[[], MaintenanceSettings],
     plane: ControlPlane,
-    volumes: VolumeObserver | None = None,
+    volumes: VolumeObserver | None,
 ) -> OnDemand[Actor]:
     """Creates the controller at the start of a term. `settings` returns the current settings."""
     loop = asyncio.get_running_loop()
