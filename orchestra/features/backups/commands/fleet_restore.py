@@ -9,7 +9,7 @@ from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.command import find_subcommand
 from orchestra.cli.flags import Flag
-from orchestra.cli.invocation import parse_invocation
+from orchestra.cli.invocation import parse_invocation, report_error
 from orchestra.cli.session import Session
 from orchestra.features.backups.commands.backup_flags import (
     CHOICE_FLAGS,
@@ -23,10 +23,7 @@ from orchestra.hosts.fleet.saved import SavedFleet
 
 RESTORE_FLAGS = (
     Flag("restore", "Restore this backup, with its images and volumes: FILE, FOLDER or s3://."),
-    Flag(
-        "key-file",
-        "The keys that decrypt the backup's Secrets (default: the backup's path + .keys).",
-    ),
+    Flag("key-file", "The keys that decrypt the backup's Secrets (default: the backup's path + .keys)."),
     PASSWORD_FLAG,
     *CHOICE_FLAGS,
     MISSING_IMAGES_FLAG,
@@ -111,6 +108,9 @@ async def _restore_volumes_from_here(
     output = io.StringIO()
     (snapshot,) = COMMANDS
     command, arguments = find_subcommand(snapshot, [*words, "--", backup_address])
-    invocation = parse_invocation(command, arguments, out=output, err=output)
+    try:
+        invocation = parse_invocation(command, arguments, out=output, err=output)
+    except OrchestraError as error:
+        return report_error(error, command.name, output, verbose=False), output.getvalue()
     code = invocation if isinstance(invocation, int) else await invocation.run()
     return code, output.getvalue()
