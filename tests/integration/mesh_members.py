@@ -9,7 +9,7 @@ from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb.mesh_v1_pb2 import Mesh, NodeState, Path
 from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
-from orchestra_agent.simulation.agents import SimulatedAgent
+from scripts.harness.simulated.agents import SimulatedAgent
 from tests.unit.features.mesh.control.machines import keys_of, uplink
 from tests.waiting import until
 

@@ -10,7 +10,7 @@ from orchestra.aio import supervisor
 from orchestra.base.errors import ApiError
 from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.objects.kinds import DEPLOYMENT
-from orchestra_agent.simulation.agents import SimulatedAgent
+from scripts.harness.simulated.agents import SimulatedAgent
 from tests.crashing_actors import actor_tasks, crash_despite_timeouts, waits_for_restart
 from tests.integration.access.secure_master import secure_master
 from tests.signing_requests import pod_request

@@ -19,7 +19,7 @@ from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.main import run_agent
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.simulation.agents import SimulatedAgent, address_of, run_agents
+from scripts.harness.simulated.agents import SimulatedAgent, address_of, run_agents
 from tests.integration.api_master import Master, serving
 from tests.integration.machine import comm
 from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read

@@ -12,7 +12,7 @@ from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE, Pac
 from orchestra.objects.kinds import POD
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
-from orchestra_agent.simulation.agents import SimulatedAgent
+from scripts.harness.simulated.agents import SimulatedAgent
 from tests.integration.scripted_agent import pod_on
 from tests.integration.test_leader_forwarding import Master, connected, masters
 from tests.waiting import until

@@ -9,7 +9,7 @@ from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.readiness import is_ready
-from orchestra_agent.simulation.agents import SimulatedAgent, address_of, run_agents
+from scripts.harness.simulated.agents import SimulatedAgent, address_of, run_agents
 from tests.integration.clusters import cluster_of, patient_client, until_objects
 from tests.integration.scripted_agent import pod_on
 from tests.integration.test_broken_links import said

@@ -32,7 +32,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.store.kv.election import Leader
 from orchestra_agent.masters.session.master_session import MasterSession
-from orchestra_agent.simulation.agents import SimulatedAgent
+from scripts.harness.simulated.agents import SimulatedAgent
 from tests.integration.clusters import patient_client
 from tests.memory_store import MemoryStore
 from tests.waiting import DEADLINE_SECONDS, until

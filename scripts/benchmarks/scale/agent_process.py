@@ -24,8 +24,8 @@ from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra_agent.masters.session.registration import Registration
-from orchestra_agent.simulation.agents import SimulatedAgent, address_of, run_agents
 from scripts.harness.packet_loss import drop_all_packets
+from scripts.harness.simulated.agents import SimulatedAgent, address_of, run_agents
 
 # Hundreds of handshakes in one turn would make all agents of this process miss their pings, as no real ones do.
 _HANDSHAKES_AT_ONCE = 32

@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 
-from orchestra_agent.simulation.agents import CAPACITY
 from scripts.benchmarks import rest_servers
 from scripts.benchmarks.scale.api import connect
 from scripts.benchmarks.scale.clusters import Cluster
@@ -17,6 +16,7 @@ from scripts.benchmarks.scale.filling import nodes_take_pods
 from scripts.benchmarks.scale.progress import say
 from scripts.benchmarks.scale.usage import NODES, Meter
 from scripts.benchmarks.tools import install
+from scripts.harness.simulated.agents import CAPACITY
 from scripts.installer.programs import TOOLS, search_path
 
 _SHARED_FLAGS = (

@@ -24,11 +24,11 @@ from orchestra.control.controllers.network.plans.endpoint_slices import (
 )
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery, meta
-from orchestra_agent.simulation.agents import address_of
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.processes import anonymous_mb, cpu_seconds, peak_mb, proportional_mb
 from scripts.benchmarks.scale import workload
 from scripts.harness.own_network import may_enter_namespaces
+from scripts.harness.simulated.agents import address_of
 
 _NODES = 5000
 _BASELINE_NODES = 3

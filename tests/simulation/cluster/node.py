@@ -22,7 +22,7 @@ from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
 from orchestra_agent.pod_model.lifecycle.states import Termination
 from orchestra_agent.server.autoscaling.reporter import LoadReporter
-from orchestra_agent.server.autoscaling.simulated import (
+from scripts.harness.simulated.loads import (
     LoadFunction,
     SimulatedContainer,
     SimulatedSampler,

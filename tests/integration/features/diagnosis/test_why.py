@@ -13,7 +13,7 @@ from orchestra.objects.kinds import EVENT, NODE, POD
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.simulation.agents import SimulatedAgent
+from scripts.harness.simulated.agents import SimulatedAgent
 from tests.integration import test_agent as agents
 from tests.integration.access.secure_master import secure_master
 from tests.integration.api_master import serving

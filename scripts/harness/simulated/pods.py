@@ -21,7 +21,7 @@ from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
 from orchestra_agent.pod_model.lifecycle.status import StatusFacts, container_id, status_of
 from orchestra_agent.pod_model.spec.container_ports import listening_ports
 from orchestra_agent.pods.event_builder import build_event
-from orchestra_agent.server.autoscaling.simulated import SimulatedContainer
+from scripts.harness.simulated.loads import SimulatedContainer
 
 # The offset of the first pod address in a pod CIDR. Offset 0 is the network address, and 1 is the gateway.
 _FIRST_HOST = 2

@@ -34,9 +34,9 @@ from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.shared_updates import Bookmark
 from orchestra_agent.node import facts as node
 from orchestra_agent.server.autoscaling.reporter import LoadReporter
-from orchestra_agent.server.autoscaling.simulated import LoadFunction, SimulatedSampler, idle
 from orchestra_agent.server.monitoring.history_readings import named_reading
-from orchestra_agent.simulation.pods import SimulatedPods
+from scripts.harness.simulated.loads import LoadFunction, SimulatedSampler, idle
+from scripts.harness.simulated.pods import SimulatedPods
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
