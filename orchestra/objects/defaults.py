@@ -235,6 +235,6 @@ def set_if_empty(message: Message, field: str, value: str) -> None:
 
 
 def set_if_absent(message: Message, field: str, value: int | str) -> None:
-    """Sets a field to `value` if it is absent. An explicit 0, false or "" stays, for validation to judge."""
+    """Sets a field to `value` if it is absent. An explicit 0, false or "" stays, for validation to check."""
     if not message.HasField(field):
         setattr(message, field, value)
