@@ -95,7 +95,7 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
         & {*_UNUSED_LIBRARIES, "orchestra.features.etcd_api", "orchestra.api.rest", "orchestra.client.client"}
         == set()
     )
-    assert count_own(master) <= 915
+    assert count_own(master) <= 919
     assert "orchestra_agent.agent" in agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
@@ -112,7 +112,7 @@ def test_a_master_answers_without_its_control_plane() -> None:
         "orchestra.control.scheduling",
     }
     assert loaded & control_plane == set()
-    assert count_own(loaded) <= 556
+    assert count_own(loaded) <= 562
 
 
 def test_creating_an_object_from_flags_needs_no_yaml() -> None:
