@@ -112,11 +112,13 @@ async def secure_master(data_dir: Path, *flags: str, owner=NO_CREDENTIALS, addre
     )
     settings, stop = settings_of(parsed.options, parsed.given_flags), asyncio.Event()
     backend = await open_embedded(settings)
-    serving = asyncio.create_task(serve(backend, LiveSettings(settings), stop))
+    assembled = []
+    serving = asyncio.create_task(serve(backend, LiveSettings(settings), stop, extend=assembled.append))
     try:
         async with contextlib.AsyncExitStack() as stack:
             master = Callers(address or api, stack, owner)
             master.peer, master.etcd, master.backend = peer, etcd, backend
+            master.add_metrics = lambda metrics: assembled[0].add_metrics(metrics)
             await first_of(asyncio.shield(serving), master.until_roles())
             yield master
     finally:
