@@ -118,7 +118,8 @@ async def secure_master(data_dir: Path, *flags: str, owner=NO_CREDENTIALS, addre
         async with contextlib.AsyncExitStack() as stack:
             master = Callers(address or api, stack, owner)
             master.peer, master.etcd, master.backend = peer, etcd, backend
-            master.add_metrics = lambda metrics: assembled[0].add_metrics(metrics)
+            # It gets the master's `MasterParts`, before the master serves.
+            master.assembled = assembled
             await first_of(asyncio.shield(serving), master.until_roles())
             yield master
     finally:

@@ -89,7 +89,7 @@ async def test_a_new_leader_finishes_the_backup_of_the_former_one(folder, tmp_pa
         async with secure_master(tmp_path / "m2", "--name=m2", f"--join={first.address}", *flags) as second:
 
             async def has_finished():
-                second.add_metrics(metrics := Metrics())
+                second.assembled[0].add_metrics(metrics := Metrics())
                 if LAST not in metrics.text():
                     await first.backend.transfer_leadership()
                 return Scrape(metrics.text()).total(LAST) == progress["taken"]
