@@ -344,7 +344,7 @@ def command(route_log: _RouteLog = lambda _: None) -> Command:
 
 
 async def _find_deleted(session: Session, controller_uid: str = "") -> list[logs.DeletedPod]:
-    """Returns the deleted pods of a controller, or else those that the command line names, the newest first.
+    """Returns deleted pods, the newest first: a given controller's, or else the pods in the arguments.
 
     Without --deleted this is only a fallback, which finds nothing where it would fail.
     """

@@ -1,4 +1,4 @@
-"""A control plane with its features, the actors that run on standby, and those that its term adds."""
+"""Adds the features to a control plane, and starts its actors: first on standby, and then as the leader."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
