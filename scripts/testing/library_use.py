@@ -52,8 +52,8 @@ ALLOWED = {
     ("orchestra/images/archives.py", "_proc_member"): Allowance(
         _PYTHON, "tests/unit/features/registry/test_archives.py::test_refusals"
     ),
-    ("orchestra/images/distribution/session.py", "_create_connection"): _CONNECTOR,
-    ("orchestra/images/distribution/session.py", "_factory"): _CONNECTOR,
+    ("orchestra/images/distribution/unix_connector.py", "_create_connection"): _CONNECTOR,
+    ("orchestra/images/distribution/unix_connector.py", "_factory"): _CONNECTOR,
     ("orchestra/aio/python_programs.py", "pip._vendor"): Allowance(
         "pip<28", "tests/integration/laptops/test_other_systems.py::test_images_and_backups_are_made"
     ),

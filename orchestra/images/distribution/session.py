@@ -7,16 +7,14 @@ A scope is the access that a request needs, in the syntax of the registry token 
 import asyncio
 import contextlib
 import io
-import socket
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import aiohttp
-from aiohttp.client_proto import ResponseHandler
 from yarl import URL
 
 from orchestra import __version__
@@ -30,10 +28,8 @@ from orchestra.images.distribution.endpoints import Login, RegistryEndpoint
 from orchestra.images.distribution.errors import RegistryError, error_text_of
 from orchestra.images.distribution.proxies import SOCKS_SCHEMES, proxy_for
 from orchestra.images.distribution.retries import HUNG_UP, Retries, retry_after_seconds
+from orchestra.images.distribution.unix_connector import UnixConnector
 from orchestra.images.oci.errors import FormatError
-
-if TYPE_CHECKING:
-    from aiohttp.tracing import Trace
 
 Body = bytes | Path | None
 # The scheme, host and port of a URL.
@@ -362,24 +358,3 @@ def _context(tls: Tls, verifies: bool) -> ssl.SSLContext:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context
-
-
-class UnixConnector(aiohttp.UnixConnector):
-    """Unlike aiohttp's own connector, it reaches abstract Unix sockets under uvloop."""
-
-    # aiohttp has no public way to use a socket that is connected already.
-    async def _create_connection(
-        self, req: aiohttp.ClientRequest, traces: "list[Trace]", timeout: aiohttp.ClientTimeout
-    ) -> ResponseHandler:
-        if not self.path.startswith("\0"):
-            return await super()._create_connection(req, traces, timeout)
-        local = socket.socket(socket.AF_UNIX)
-        try:
-            local.setblocking(False)
-            # A Unix socket connects or fails at once.
-            local.connect(self.path)
-        except OSError as error:
-            local.close()
-            raise aiohttp.ClientConnectorError(req.connection_key, error) from error
-        _, protocol = await asyncio.get_running_loop().create_unix_connection(self._factory, sock=local)
-        return protocol
