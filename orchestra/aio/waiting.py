@@ -33,6 +33,26 @@ async def first_of(*waits: Awaitable[object]) -> None:
         del waits, tasks, done, task
 
 
+async def wait_until_set(event: asyncio.Event, seconds: float | None) -> None:
+    """Waits until the event is set, but at most `seconds`."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
+
+
+async def clean_up_within(seconds: float, work: Awaitable[T]) -> T:
+    """Awaits work in a task that may have been cancelled already. Raises: TimeoutError.
+
+    In such a task, `asyncio.timeout` raises CancelledError instead on Debian 12's Python 3.11.2.
+    """
+
+    async def limited() -> T:
+        async with asyncio.timeout(seconds):
+            return await work
+
+    return await asyncio.create_task(limited())
+
+
 def cancel_and_forget(task: asyncio.Task[T]) -> None:
     """Cancels a task whose result nobody needs.
 

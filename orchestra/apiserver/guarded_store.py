@@ -125,7 +125,8 @@ class WriteBarrier:
         if not self.reason:
             return
         try:
-            await asyncio.wait_for(self._lifted.wait(), seconds)
+            async with asyncio.timeout(seconds):
+                await self._lifted.wait()
         except TimeoutError:
             message = f"nothing is written or scheduled yet: {self.reason}"
             raise Unavailable(message, retry_after_ms=RETRY_AFTER_MS, not_done=True) from None

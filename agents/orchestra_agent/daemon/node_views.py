@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.aio.actor import Actor
-from orchestra.aio.waiting import in_daemon_thread
+from orchestra.aio.waiting import in_daemon_thread, wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.base.system import private_paths
 from orchestra.objects.pods.isolation import OLD_FILE_VIEW, is_confined
@@ -90,8 +90,7 @@ class NodeViews(Actor):
                 if self._pods():
                     await self._runtime.hide(*await in_daemon_thread(self._find))
                 await asyncio.sleep(_PAUSE_SECONDS)
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(changed.wait(), _POLL_SECONDS)
+                await wait_until_set(changed, _POLL_SECONDS)
 
     def _find(self) -> tuple[dict[str, int], dict[str, int]]:
         return find_private_paths(self._settings).stamps(), engine_sockets()

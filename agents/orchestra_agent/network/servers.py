@@ -5,13 +5,12 @@ need it.
 """
 
 import asyncio
-import contextlib
 import socket
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final, Protocol
 
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import first_of, wait_until_set
 from orchestra.linux.ip import Ip
 from orchestra.objects.network.dns_service import DNS_SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
@@ -193,8 +192,7 @@ class NetworkServers:
 
     async def run_dns(self, synced: asyncio.Event) -> None:
         """Serves DNS. `synced` is set once the leader has sent all Services."""
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(synced.wait(), _INITIAL_SYNC_WAIT_SECONDS)
+        await wait_until_set(synced, _INITIAL_SYNC_WAIT_SECONDS)
         await self._run_with_gateway(self._serve_dns)
 
     async def _run_with_gateway(self, serve: Callable[[], Awaitable[None]]) -> None:

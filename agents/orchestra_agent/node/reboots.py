@@ -5,12 +5,12 @@ controller decides when to reboot.
 """
 
 import asyncio
-import contextlib
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.objects.nodes.reboot_conditions import CAN_REBOOT, REBOOT_REQUIRED, failure_message
 from orchestra.objects.times import time_from_ns
@@ -105,8 +105,7 @@ class Rebooter:
         Start it only if the agent has a reboot command.
         """
         while True:
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._requested.wait(), _POLL_SECONDS)
+            await wait_until_set(self._requested, _POLL_SECONDS)
             before = self._failure, self._is_required
             if self._requested.is_set():
                 self._requested.clear()
@@ -127,7 +126,8 @@ class Rebooter:
         except OSError as error:
             return f"cannot run {program}: {error.strerror}"
         try:
-            code = await asyncio.wait_for(process.wait(), _COMMAND_TIMEOUT_SECONDS)
+            async with asyncio.timeout(_COMMAND_TIMEOUT_SECONDS):
+                code = await process.wait()
         except TimeoutError:
             process.kill()
             await process.wait()

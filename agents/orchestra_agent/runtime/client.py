@@ -335,8 +335,7 @@ class SpawnerClient:
         if stop and not self._why_lost:
             with contextlib.suppress(RuntimeFailure):
                 await self.call("shutdown", timeout_s=_SHUTDOWN_TIMEOUT_S)
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(asyncio.shield(self._task), CLOSE_TIMEOUT_S)
+            await asyncio.wait([self._task], timeout=CLOSE_TIMEOUT_S)
         self._task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await self._task

@@ -78,7 +78,8 @@ class MasterDiagnosis:
         if provider is None:
             return ""
         try:
-            await asyncio.wait_for(provider.check(), _PROVIDER_SECONDS)
+            async with asyncio.timeout(_PROVIDER_SECONDS):
+                await provider.check()
         except TimeoutError:
             return f"{provider.settings.issuer} did not answer within {_PROVIDER_SECONDS} s"
         except Unavailable as error:

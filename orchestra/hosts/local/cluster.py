@@ -19,6 +19,7 @@ from typing import Self
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import HEALTHY_SECONDS
+from orchestra.aio.waiting import clean_up_within
 from orchestra.base.errors import ApiError, OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.system import private_paths
@@ -464,7 +465,7 @@ class LocalCluster:
         if process is not None and process.returncode is None:
             process.terminate()
             try:
-                await asyncio.wait_for(process.wait(), STOP_SECONDS)
+                await clean_up_within(STOP_SECONDS, process.wait())
             except TimeoutError:
                 self._report(f"{member.name} did not stop in {STOP_SECONDS:g} s: killed")
                 process.kill()

@@ -6,7 +6,7 @@ import weakref
 
 import pytest
 
-from orchestra.aio.waiting import cancel_and_forget, first_of
+from orchestra.aio.waiting import cancel_and_forget, clean_up_within, first_of, wait_until_set
 
 
 async def test_the_first_to_end_cancels_the_others():
@@ -67,3 +67,36 @@ async def test_a_failed_wait_is_freed_without_the_cycle_collector():
         assert not tasks
     finally:
         gc.enable()
+
+
+async def test_a_cancellation_that_comes_together_with_the_event_is_not_lost():
+    for steps in range(3):
+        event = asyncio.Event()
+        waiting = asyncio.create_task(wait_until_set(event, 60))
+        await asyncio.sleep(1)
+        event.set()
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        was_running = waiting.cancel()
+        await asyncio.wait([waiting])
+        assert waiting.cancelled() == was_running
+
+
+async def test_the_clean_up_of_a_cancelled_task_times_out():
+    steps = []
+
+    async def work():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            try:
+                await clean_up_within(5, asyncio.Event().wait())
+            except TimeoutError:
+                steps.append("killed")
+
+    task = asyncio.create_task(work())
+    await asyncio.sleep(1)
+    task.cancel()
+    await asyncio.wait([task])
+    assert task.cancelled()
+    assert steps == ["killed"]

@@ -6,7 +6,6 @@ Without the two pipes to the daemon, it only undoes and reports what an earlier 
 """
 
 import asyncio
-import contextlib
 import os
 import select
 import signal
@@ -18,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.aio.rpc.native.sockets import Dialling
-from orchestra.aio.waiting import first_of, in_thread
+from orchestra.aio.waiting import first_of, in_thread, wait_until_set
 from orchestra.base import log as logging
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra_agent.features.chaos.effects import FaultEffects, undo_abandoned
@@ -73,8 +72,7 @@ class Holder:
         while not event.is_set() and time.monotonic() < deadline:
             if why := why_stop():
                 return why
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(event.wait(), min(deadline - time.monotonic(), _POLL_SECONDS))
+            await wait_until_set(event, min(deadline - time.monotonic(), _POLL_SECONDS))
         return ""
 
     async def _hold_and_finish(self, effects: FaultEffects) -> None:

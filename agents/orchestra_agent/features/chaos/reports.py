@@ -4,7 +4,6 @@ Each master gets its own calls, because the fault may have taken away the leader
 """
 
 import asyncio
-import contextlib
 import time
 from typing import TYPE_CHECKING, Final, cast
 
@@ -13,7 +12,7 @@ from orchestra.aio.rpc.contract import CallError, Tls
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, REQUEST_BYTES_MAX
 from orchestra.aio.rpc.native.channel import Http2Channel
 from orchestra.aio.rpc.services import stub
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import first_of, wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.pb import faults_v1_holders_pb2 as pb
 
@@ -75,8 +74,7 @@ class Reporter:
                         backoff.reset()
                 except CallError as error:
                     log.debug("a master does not take a fault's report", master=master, why=error)
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._is_outdated.wait(), backoff.next_ms() / 1000)
+            await wait_until_set(self._is_outdated, backoff.next_ms() / 1000)
 
     async def _call(self, holders: "FaultHoldersAsyncStub") -> None:
         is_stored = self._is_stored

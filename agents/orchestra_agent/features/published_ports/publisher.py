@@ -11,13 +11,13 @@ process.
 """
 
 import asyncio
-import contextlib
 import socket
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Final
 
 from orchestra.aio.actor import Actor
+from orchestra.aio.waiting import wait_until_set
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.network.published_ports import (
     asking_since_ns,
@@ -98,8 +98,7 @@ class PortPublisher(Actor):
             await self.update()
             has_problem = any(each.problems for each in self._publications.values())
             interval_s = _RETRY_S if has_problem else _POLL_S
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._changed.wait(), interval_s if self._publications else None)
+            await wait_until_set(self._changed, interval_s if self._publications else None)
 
     def close(self) -> None:
         while self._locks:

@@ -4,11 +4,11 @@ The nftables rules intercept the packets first, so such a program gets no client
 """
 
 import asyncio
-import contextlib
 import math
 from collections.abc import Callable
 from typing import Final
 
+from orchestra.aio.waiting import wait_until_set
 from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel.netstat import listening_sockets, program_on_port
@@ -64,8 +64,7 @@ class ShadowedPortReporter:
         It runs until it is cancelled.
         """
         while True:
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._has_new_port.wait(), _POLL_SECONDS if self._node_ports else None)
+            await wait_until_set(self._has_new_port, _POLL_SECONDS if self._node_ports else None)
             await asyncio.sleep(_SCAN_DELAY_SECONDS)
             self._has_new_port.clear()
             await self.scan()

@@ -22,7 +22,7 @@ import os
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from typing import Final, NamedTuple
 
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import in_thread, wait_until_set
 from orchestra.base.log import get_logger
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import NetworkLayout, host_namespace_address
@@ -127,8 +127,7 @@ class HostNamespace:
                 if str(error) != last_error:
                     log.warning("cannot connect the network namespace of the hostNetwork pods", why=error)
                 last_error = str(error)
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._pods_changed.wait(), _POLL_SECONDS if self._pods else None)
+            await wait_until_set(self._pods_changed, _POLL_SECONDS if self._pods else None)
 
     async def sync(self) -> None:
         """Creates or repairs the namespace's link and rules, and updates the forwarded ports.

@@ -6,11 +6,11 @@ module finds such programs, and has the nftables rules skip the DNAT for their l
 """
 
 import asyncio
-import contextlib
 from collections.abc import Iterable
 from ipaddress import IPv4Address
 from typing import Final
 
+from orchestra.aio.waiting import wait_until_set
 from orchestra.pb import core
 from orchestra_agent.network.kernel.netstat import ListeningSocket, listening_sockets
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
@@ -50,8 +50,7 @@ class LoopbackExemptions:
             self._host_ports_added.clear()
             await self.scan()
             timeout = _POLL_SECONDS if self._host_ports else None
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._host_ports_added.wait(), timeout)
+            await wait_until_set(self._host_ports_added, timeout)
 
     async def scan(self) -> None:
         """Updates the exemptions from the listening sockets. `rules` writes them to the kernel soon after."""

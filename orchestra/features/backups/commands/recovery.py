@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Final, TypedDict
 
-from orchestra.aio.waiting import in_daemon_thread
+from orchestra.aio.waiting import clean_up_within, in_daemon_thread
 from orchestra.base.errors import ApiError, NotFound, OrchestraError, UsageError
 from orchestra.base.system.portability import IS_WINDOWS, file_name_for
 from orchestra.base.units import NS_PER_SECOND
@@ -120,7 +120,7 @@ async def restore(session: Session) -> int:
         raise OrchestraError("the leading master has changed, which ends a restore: run this again") from None
     except asyncio.CancelledError:
         try:
-            await asyncio.wait_for(calls.cancel_restore(started), _CANCEL_SECONDS)
+            await clean_up_within(_CANCEL_SECONDS, calls.cancel_restore(started))
         except (ApiError, TimeoutError):
             session.warn("No master answers, so the restore may go on.")
         raise

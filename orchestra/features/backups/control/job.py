@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from orchestra.aio.memory import reuse_buffers
+from orchestra.aio.waiting import clean_up_within
 from orchestra.base.errors import OrchestraError
 from orchestra.client.credentials import Credentials
 from orchestra.features.backups.control.credentials import load_password
@@ -234,13 +235,14 @@ async def messages_of(
 
 async def _stop(child: asyncio.subprocess.Process, *, is_graceful: bool) -> None:
     try:
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(child.communicate(), _EXIT_SECONDS if is_graceful else 0)
+        if is_graceful:
+            with contextlib.suppress(TimeoutError):
+                await clean_up_within(_EXIT_SECONDS, child.communicate())
     finally:
         # The child may have exited just now, or hang in a mount where no signal reaches it.
         with contextlib.suppress(ProcessLookupError, TimeoutError):
             child.kill()
-            await asyncio.wait_for(child.communicate(), _EXIT_SECONDS)
+            await clean_up_within(_EXIT_SECONDS, child.communicate())
 
 
 def send(message: object) -> None:

@@ -92,7 +92,8 @@ class Holders:
             known = await store.read(is_local=True)
         elif not (wants_undo.is_set() and report.stage == pb.STAGE_ACTIVE):
             with contextlib.suppress(TimeoutError, StoreUnavailable):
-                known = await asyncio.wait_for(store.update(advance), _STORE_SECONDS)
+                async with asyncio.timeout(_STORE_SECONDS):
+                    known = await store.update(advance)
         record = records.get(known, report.id)
         # The deadline in the record is no reason to undo, because this master's clock may have been set.
         has_expired = record.stage == pb.STAGE_ORDERED and must_end(known)
@@ -118,7 +119,8 @@ class Holders:
 
         known = await store.wait(is_decided, _GET_SECONDS)
         try:
-            known = await asyncio.wait_for(store.read(), _GET_SECONDS)
+            async with asyncio.timeout(_GET_SECONDS):
+                known = await store.read()
         except (TimeoutError, StoreUnavailable):
             if fault_id not in self._heard:
                 raise _cut_off() from None
@@ -144,7 +146,8 @@ class Holders:
             if fault_id in self._heard:
                 self._heard[fault_id].wants_undo.set()
             try:
-                await asyncio.wait_for(store.update(request_undo), _STORE_SECONDS)
+                async with asyncio.timeout(_STORE_SECONDS):
+                    await store.update(request_undo)
             except (TimeoutError, StoreUnavailable):
                 if fault_id not in self._heard:
                     raise _cut_off() from None

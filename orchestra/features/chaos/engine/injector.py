@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple, Self
 
-from orchestra.aio.waiting import run_to_completion
+from orchestra.aio.waiting import clean_up_within, run_to_completion
 from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.base.units import NS_PER_MS
 from orchestra.client import Client
@@ -170,7 +170,7 @@ class Injector:
         injection, self._injection = self._injection, None
         if injection is not None:
             try:
-                await asyncio.wait_for(injection, _CLEAN_UP_SECONDS)
+                await clean_up_within(_CLEAN_UP_SECONDS, injection)
             except TimeoutError:
                 lines.append("warning: no master answers. If the fault has begun, it ends at its deadline.")
             except OrchestraError as error:
@@ -183,7 +183,7 @@ class Injector:
 
     async def _clean_up(self, injected: InjectedFault) -> str:
         try:
-            await asyncio.wait_for(self.undo(injected), _CLEAN_UP_SECONDS)
+            await clean_up_within(_CLEAN_UP_SECONDS, self.undo(injected))
         except (TimeoutError, OrchestraError) as error:
             left = max(0, injected.deadline - now())
             why = str(error) or "no answer"

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, Self
 
+from orchestra.aio.waiting import clean_up_within
 from orchestra.base.errors import ApiError
 from orchestra.client import Client
 from orchestra.features.chaos.engine.probe_plans import concatenate, is_answering
@@ -44,7 +45,7 @@ class Prober:
         if self._probe is not None:
             # A probe that is not stopped expires.
             with suppress(ApiError, TimeoutError):
-                await asyncio.wait_for(self._client.faults.read_probe(self._probe, stop=True), _STOP_SECONDS)
+                await clean_up_within(_STOP_SECONDS, self._client.faults.read_probe(self._probe, stop=True))
 
     @property
     def node(self) -> str:

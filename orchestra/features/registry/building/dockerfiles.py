@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from orchestra.aio.waiting import clean_up_within
 from orchestra.base.system.portability import cpu_architecture
 from orchestra.features.registry.building.dockerignore import DockerIgnore
 from orchestra.features.registry.building.layers import compress_layer
@@ -330,6 +331,6 @@ async def _run(
             # A builder that is asked to stop removes its containers.
             process.terminate()
             try:
-                await asyncio.wait_for(process.wait(), _STOP_S)
+                await clean_up_within(_STOP_S, process.wait())
             except TimeoutError:
                 process.kill()

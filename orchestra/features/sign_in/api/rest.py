@@ -32,7 +32,8 @@ async def _public_settings(gate: Gate) -> HttpResponse:
     discovery = None
     # If the provider is down, the answer has the scopes that every provider supports.
     with contextlib.suppress(Unavailable, TimeoutError):
-        discovery = await asyncio.wait_for(provider.discovery(), _DISCOVERY_SECONDS)
+        async with asyncio.timeout(_DISCOVERY_SECONDS):
+            discovery = await provider.discovery()
     settings = provider.settings
     return json_reply(
         {"issuer": settings.issuer, "clientID": settings.client_id, "scopes": scopes_of(settings, discovery)}

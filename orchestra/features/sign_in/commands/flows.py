@@ -142,7 +142,8 @@ class _RedirectReceiver:
             writer.write(http.response(status, headers, f"{text}\n".encode(errors="replace")))
 
         try:
-            request = await asyncio.wait_for(http.read_request(), _REQUEST_SECONDS)
+            async with asyncio.timeout(_REQUEST_SECONDS):
+                request = await http.read_request()
         except OSError:
             return
         query = redirect_query(request, self._attempt.state)

@@ -1,11 +1,11 @@
 """Runs a node's traffic probes. They need no master, and are lost when the agent restarts."""
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Final
 
 from orchestra.aio.actor import Actor
+from orchestra.aio.waiting import wait_until_set
 from orchestra.client.probing import run_probe
 from orchestra.features.chaos.model import probes
 from orchestra.objects.probe_traffic import TrafficCounter
@@ -43,8 +43,7 @@ class _Probe:
             async with asyncio.TaskGroup() as tasks:
                 for index in range(len(self.targets)):
                     tasks.create_task(self._probe(index, dial))
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self.stop.wait(), self._seconds)
+                await wait_until_set(self.stop, self._seconds)
                 self._seconds = self._elapsed()
                 self.stop.set()
         finally:
