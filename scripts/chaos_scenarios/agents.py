@@ -4,6 +4,7 @@ from scripts.chaos_scenarios import pods
 from scripts.chaos_scenarios.survivors import Survivors
 from scripts.chaos_scenarios.trial import Scenario, Trial
 from scripts.chaos_scenarios.waiting import restart_agent
+from scripts.chaos_scenarios.writer import SHORT_LEASE, WRITER, running_writer
 
 
 async def kill_agent(trial: Trial) -> None:
@@ -69,6 +70,17 @@ async def partition_agents(trial: Trial) -> None:
         await trial.wait_for_pods()
 
 
+async def partition_writer(trial: Trial) -> None:
+    """Cuts the node of a pod with a lease off from the masters, until the pod runs on another node."""
+    async with running_writer(trial) as beat:
+        for _ in trial.rounds():
+            await trial.cluster.partition(beat.node, trial.cluster.masters)
+            trial.fault(f"{beat.node}, which runs {WRITER}, is cut off from all masters")
+            beat = await trial.heartbeats.next_beat(WRITER, not_on=beat.node)
+            await trial.cluster.heal(wait=False)
+            await trial.wait_for_pods()
+
+
 async def upgrade(trial: Trial) -> None:
     """Rolling upgrades, in each of which the leading master is killed."""
     for number in trial.rounds():
@@ -109,6 +121,14 @@ SCENARIOS = (
         "agents are cut off from masters",
         partition_agents,
         same_pods=False,
+    ),
+    Scenario(
+        "writer-partitioned",
+        "the node of a pod that must not run twice is cut off for longer than its lease",
+        partition_writer,
+        same_pods=False,
+        pods_only=True,
+        master_flags=[SHORT_LEASE],
     ),
     Scenario("upgrade", "rolling upgrades, the leading master killed in each", upgrade, same_pods=False),
 )

@@ -12,8 +12,10 @@ from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.pb import apps
 from orchestra.testing import AsyncCluster
 from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX
+from scripts.chaos_scenarios.heartbeats import Heartbeats
 from scripts.chaos_scenarios.waiting import retry
 
 REPLICAS: Final = 4
@@ -32,7 +34,7 @@ spec:
       terminationGracePeriodSeconds: 1
       containers:
         - name: sleeper
-          command: [sleep, "100000"]
+          command: [sh]
           env:
             - {{name: VERSION, value: "1"}}
             - name: CHAOS_POD_UID
@@ -41,9 +43,11 @@ spec:
 """
 
 
-async def deploy(client: Client) -> None:
+async def deploy(client: Client, heartbeats: Heartbeats) -> None:
     """Creates the Deployment. Raises: ApiError, TimeoutError."""
     (document,) = load_documents(_MANIFEST.encode(), "chaos").objects
+    assert isinstance(document.obj, apps.Deployment)
+    heartbeats.add_to(document.obj.spec.template)
     await retry(lambda: client.apply(document.obj))
 
 

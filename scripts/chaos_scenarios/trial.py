@@ -15,6 +15,7 @@ from orchestra.testing import AsyncCluster
 from scripts.chaos_scenarios import history, pods
 from scripts.chaos_scenarios.calls import CallLog, longest_gap
 from scripts.chaos_scenarios.dialling import API_PORT, ETCD_PORT, address_of, create_user
+from scripts.chaos_scenarios.heartbeats import STALE_SECONDS, Heartbeats
 from scripts.chaos_scenarios.history import Findings
 from scripts.chaos_scenarios.leasing import TTL_SECONDS
 from scripts.chaos_scenarios.waiting import READY_SECONDS
@@ -41,7 +42,8 @@ class Scenario:
     damage: causes the faults. same_pods: whether all pods must survive it. grace: the masters'
     --node-eviction-grace; by default GRACE with same_pods, else the masters' own default. pods_only: no
     clients use the store meanwhile, so that it may last longer than the store keeps its history. rounds: how
-    many rounds there are at least, however short the time is.
+    many rounds there are at least, however short the time is. stale_seconds: how long a dead pod may be
+    reported as Ready.
     """
 
     name: str
@@ -51,6 +53,8 @@ class Scenario:
     grace: str = ""
     pods_only: bool = False
     rounds: int = 2
+    master_flags: Sequence[str] = ()
+    stale_seconds: float = STALE_SECONDS
 
 
 @dataclass(slots=True)
@@ -78,6 +82,7 @@ class Trial:
         self.folder = folder
         grace = scenario.grace or (GRACE if scenario.same_pods else "")
         flags = [f"--etcd-listen=0.0.0.0:{ETCD_PORT}", *([f"--node-eviction-grace={grace}"] if grace else [])]
+        flags += scenario.master_flags
         # Agents pull without the image cache, so that a scenario's registry sees each of their requests.
         registries = folder / "registries.yaml"
         registries.write_text("mirrors: {}\n")
@@ -89,6 +94,7 @@ class Trial:
         self.evidence_savers: list[Callable[[], Awaitable[object]]] = []
         self.workloads = [Workload(self.cluster, seed)]
         self.findings = Findings()
+        self.heartbeats = Heartbeats(folder / "heartbeats")
         self.faults = 0
         self.pods: dict[str, str] = {}
         self._seconds = seconds
@@ -208,12 +214,21 @@ async def _run_and_record(scenario: Scenario, trial: Trial, row: Row) -> None:
 
 
 async def _run(scenario: Scenario, trial: Trial, row: Row) -> None:
-    cluster = trial.cluster
-    await create_user(cluster, trial.folder / "client")
+    await create_user(trial.cluster, trial.folder / "client")
     async with trial.client() as client:
-        await pods.deploy(client)
+        await pods.deploy(client, trial.heartbeats)
         trial.pods = await pods.ready_pods(client, CONVERGE_SECONDS)
     trial.note("the pods are ready")
+    try:
+        async with trial.heartbeats.watching(trial.client):
+            await _damage_and_check(scenario, trial, row)
+    finally:
+        trial.findings.violations += trial.heartbeats.violations(scenario.stale_seconds)
+    trial.findings.seen.append(f"{len(trial.heartbeats.beats())} heartbeats")
+
+
+async def _damage_and_check(scenario: Scenario, trial: Trial, row: Row) -> None:
+    cluster = trial.cluster
     if scenario.pods_only:
         await scenario.damage(trial)
         await cluster.heal(wait=False)

@@ -17,6 +17,7 @@ from orchestra.store.mvcc.model import (
     TxnResult,
 )
 from scripts.chaos_scenarios.calls import CallLog, longest_gap
+from scripts.chaos_scenarios.heartbeats import Beat, Sighting, ready_but_dead, two_writers
 from scripts.chaos_scenarios.history import Findings, WatchedRecord, check_calls, check_leases, check_watches
 from scripts.chaos_scenarios.leasing import HeldLease
 from scripts.chaos_scenarios.services import half_done
@@ -119,3 +120,31 @@ def test_the_longest_gap() -> None:
 def test_a_mix_of_two_versions_of_a_service_is_found() -> None:
     maps = {"whole": (2, {0: 1002, 1: 1002}), "mixed": (2, {0: 1002, 1: 1009}), "short": (2, {0: 1002})}
     assert [each.split()[0] for each in half_done(maps, [*maps, "gone"])] == ["mixed", "short", "gone"]
+
+
+def beat(run: str, at: float, name: str = "db-0") -> Beat:
+    return Beat(name, f"uid of {run}", f"node of {run}", run, at)
+
+
+@pytest.mark.parametrize(
+    ("beats", "ready_at", "is_found"),
+    [
+        ([beat("a", 0), beat("a", 9)], [5, 19], False),
+        ([beat("a", 0), beat("a", 9)], [5, 20], True),
+        ([beat("a", 0), beat("a", 30)], [11, 31], True),
+        ([beat("a", 0), beat("b", 19)], [20], True),
+        ([], [50, 55], False),
+        ([], [50, 61], True),
+    ],
+    ids=["in time", "too late", "alive again", "only its successor lives", "starting", "never alive"],
+)
+def test_a_ready_pod_that_is_dead(beats: list[Beat], ready_at: list[float], is_found: bool) -> None:
+    sightings = [Sighting("db-0", "uid of a", at) for at in ready_at]
+    assert bool(ready_but_dead(beats, sightings, 10)) is is_found
+
+
+def test_a_writer_that_outlives_the_start_of_its_successor() -> None:
+    in_turn = [beat("a", 1), beat("other", 2, "db-1"), beat("a", 3), beat("b", 4), beat("b", 5)]
+    assert two_writers(in_turn) == []
+    (violation,) = two_writers([*in_turn, beat("a", 6), beat("b", 7), beat("a", 8)])
+    assert "node of a still wrote 4.00 s after the one on node of b" in violation
