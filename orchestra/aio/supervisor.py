@@ -66,6 +66,7 @@ class _Child:
         self.restart = restart
         self.mailbox = mailbox
         self.running = True
+        self.is_cancelled = False
         self.restarts = 0
         self.last_error = ""
         # The crashes since it last ran for HEALTHY_SECONDS.
@@ -210,9 +211,18 @@ class Supervisor:
                 await child.run()
             except (Exception, asyncio.CancelledError) as error:
                 task = asyncio.current_task()
-                if isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling():
+                assert task is not None
+                if isinstance(error, asyncio.CancelledError) and task.cancelling():
                     self._remove(child)
                     raise
+                if child.is_cancelled:
+                    log.error("crashed while stopping", error, actor=child.name)
+                    self._remove(child)
+                    return
+                # Before Python 3.13, a failed TaskGroup can leave its task marked as cancelled. The next
+                # run's first timeout would then pass for a cancellation, and end the actor permanently.
+                while task.cancelling():
+                    task.uncancel()
                 # A CancelledError is a crash too if nobody has cancelled this task. That happens when the
                 # task awaits a future that is cancelled.
                 child.record_crash(error)
@@ -267,6 +277,7 @@ class Supervisor:
         """Cancels an actor, unless it has ended already."""
         child = self._children.get(name)
         if child is not None and child.task is not None:
+            child.is_cancelled = True
             child.task.cancel()
             child.task.add_done_callback(lambda _: self._remove(child))
             child.task.add_done_callback(_drop_cancellation)
@@ -298,6 +309,7 @@ class Supervisor:
             if child.task is None or child.task.done():
                 self._remove(child)
                 continue
+            child.is_cancelled = True
             child.task.cancel()
             try:
                 done, _ = await asyncio.wait([child.task], timeout=STOP_SECONDS)
@@ -308,10 +320,7 @@ class Supervisor:
                 log.error("did not stop when cancelled", actor=child.name, seconds=STOP_SECONDS)
                 continue
             self._remove(child)
-            if child.task.cancelled():
-                _drop_cancellation(child.task)
-            elif (error := child.task.exception()) is not None:
-                log.error("crashed while stopping", error, actor=child.name)
+            _drop_cancellation(child.task)
         if cancelled is not None:
             raise cancelled
 

@@ -232,3 +232,45 @@ def test_back_off_grows_to_its_limit(seed: int) -> None:
         assert ceiling // 2 <= wait <= ceiling
     backoff.reset()
     assert backoff.next_ms() <= 100
+
+
+async def test_an_actor_whose_task_group_has_failed_survives_its_next_timeout() -> None:
+    runs = 0
+    has_timed_out = asyncio.Event()
+
+    async def fail() -> None:
+        await asyncio.sleep(1)
+        raise RuntimeError("boom")
+
+    async def actor() -> None:
+        nonlocal runs
+        runs += 1
+        if runs == 1:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(fail())
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(1):
+                await asyncio.Event().wait()
+        has_timed_out.set()
+
+    async with within(), Supervisor("test") as supervisor:
+        supervisor.start("actor", actor)
+        await has_timed_out.wait()
+
+
+async def test_an_actor_that_crashes_while_it_stops_is_not_restarted() -> None:
+    runs = 0
+
+    async def actor() -> None:
+        nonlocal runs
+        runs += 1
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise RuntimeError("boom")
+
+    async with Supervisor("test") as supervisor:
+        supervisor.start("actor", actor)
+        await asyncio.sleep(1)
+    assert runs == 1
+    assert supervisor.status() == []
