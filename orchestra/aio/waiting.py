@@ -1,19 +1,82 @@
-"""Small asyncio helpers: wait for tasks or for a clock jump, defer cancellation, and run blocking code."""
+"""Small asyncio helpers: start tasks and wait for them, defer cancellation, and run blocking code."""
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import ParamSpec, TypeVar, cast
+from contextvars import Context
+from functools import partial
+from typing import Any, ParamSpec, TypeVar, cast
 
+from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
 
 _CLOCK_POLL_SECONDS = 10
 _CLOCK_JUMP_NS_MIN = 2 * NS_PER_SECOND
+# The first and the longest delay of `spawn_restarting`.
+_RESTART_MS = (100, 30_000)
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+
+def spawn(
+    work: Coroutine[Any, Any, T],
+    name: str,
+    *,
+    group: set[asyncio.Task[Any]] | None = None,
+    on_failure: Callable[[], object] | None = None,
+    context: Context | None = None,
+) -> asyncio.Task[T]:
+    """Starts a task that nobody awaits. If it fails, logs that at once, and calls `on_failure`.
+
+    The event loop holds tasks only weakly. So keep the result, or name a `group`, which has it while it runs.
+    """
+    task = asyncio.create_task(work, name=name, context=context)
+    if group is not None:
+        group.add(task)
+    task.add_done_callback(partial(_on_spawned_done, group, on_failure))
+    return task
+
+
+def _on_spawned_done(
+    group: set[asyncio.Task[Any]] | None, on_failure: Callable[[], object] | None, task: asyncio.Task[Any]
+) -> None:
+    if group is not None:
+        group.discard(task)
+    error = None if task.cancelled() else task.exception()
+    if error is not None:
+        _report_failure(task.get_name(), error)
+        if on_failure is not None:
+            on_failure()
+
+
+def spawn_restarting(
+    run: Callable[[], Awaitable[None]], name: str, *, context: Context | None = None
+) -> asyncio.Task[None]:
+    """Like `spawn`, for a loop whose owner is no actor: after a failure, calls `run` again with back-off."""
+
+    async def run_until_it_returns() -> None:
+        backoff = Backoff(*_RESTART_MS)
+        while True:
+            try:
+                return await run()
+            except Exception as error:
+                task = asyncio.current_task()
+                if task is not None and task.cancelling():
+                    raise
+                _report_failure(name, error)
+            await asyncio.sleep(backoff.next_ms() / 1000)
+
+    return spawn(run_until_it_returns(), name, context=context)
+
+
+def _report_failure(name: str, error: BaseException) -> None:
+    # The loop's default handler logs it, and the handler of a simulation fails the test.
+    asyncio.get_running_loop().call_exception_handler(
+        {"message": f"the task {name} has failed", "exception": error}
+    )
 
 
 async def first_of(*waits: Awaitable[object]) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from orchestra.aio.http1 import BadHead, NoHead, status_of_get
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import first_of, spawn
 from orchestra.base.addresses import host_and_port
 from orchestra.base.system.portability import IS_LINUX, socket_error_message
 
@@ -228,7 +228,7 @@ class MasterRelay:
             if len(self._connections) >= self.connections_max:
                 client.close()
                 continue
-            task = asyncio.create_task(self._serve(client))
+            task = spawn(self._serve(client), "relay")
             self._connections[task] = ""
             task.add_done_callback(self._on_connection_done)
 

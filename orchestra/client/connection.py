@@ -19,6 +19,7 @@ from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE, UNARY_SECONDS_DEFAULT, 
 from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error
+from orchestra.aio.waiting import spawn
 from orchestra.base.errors import ApiError, OrchestraError, TooManyRequests, Unavailable, UsageError
 from orchestra.base.log import get_logger
 from orchestra.base.versions import OLDEST_PEER, is_too_old, too_old_message
@@ -340,9 +341,7 @@ class Connection:
     def _close_retired(self, endpoint: Endpoint) -> None:
         self._retired.discard(endpoint)
         endpoint.forget()
-        task = asyncio.ensure_future(endpoint.close())
-        self._closing.add(task)
-        task.add_done_callback(self._closing.discard)
+        spawn(endpoint.close(), "close", group=self._closing)
 
     def attempts(self, seconds: float | None = None, limited: bool = True) -> "Attempts":
         """Returns the retry state for a new call, whose deadline is in `seconds`.

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final, Self
 
 from orchestra.aio.rpc.contract import Call, CallError
+from orchestra.aio.waiting import spawn
 from orchestra.base.errors import ApiError, Unavailable, UsageError
 from orchestra.client.connection import Connection
 from orchestra.client.streams import Stream
@@ -160,7 +161,7 @@ class Exchange(Stream):
 
         stdout = bytearray()
         stderr = bytearray()
-        sending = asyncio.ensure_future(send())
+        sending = spawn(send(), "input")
         try:
             async for piece in self:
                 stdout += piece.data

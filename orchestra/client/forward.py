@@ -6,6 +6,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Final, Self
 
+from orchestra.aio.waiting import spawn
 from orchestra.base.errors import ApiError
 from orchestra.client.exchange import PIECE_BYTES, Exchange
 
@@ -79,7 +80,7 @@ async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remot
         # Closes only the direction towards the pod.
         await remote.end()
 
-    sending = asyncio.ensure_future(send())
+    sending = spawn(send(), "forward", on_failure=writer.close)
     try:
         async for message in remote:
             if message.data:

@@ -16,7 +16,7 @@ from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.encoding import UnreadableObject
 from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import Clock
-from orchestra.base.errors import ApiError, DeadlineExceeded
+from orchestra.base.errors import ApiError, DeadlineExceeded, OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.control.agents.health.lease_duration import LeaseDuration
 from orchestra.control.agents.hub import AgentHub
@@ -201,7 +201,8 @@ class ControlPlane:
         async with self.hub.supervisor:
             try:
                 agents.serve_agents(self.hub)
-                await self.hub.supervisor.wait_for_failure()
+                await self.hub.has_failed.wait()
+                raise OrchestraError("a task that updates the agents has failed: see the master's log")
             finally:
                 agents.stop_agents()
 

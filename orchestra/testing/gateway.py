@@ -10,9 +10,11 @@ import resource
 import socket
 import struct
 from collections.abc import AsyncIterator, Callable, Coroutine
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from orchestra.aio.waiting import spawn, spawn_restarting
 from orchestra.testing.splicing import accept_forever, splice
 
 if TYPE_CHECKING:
@@ -66,7 +68,9 @@ class Gateway:
             (outbound, lambda listener: accept_forever(listener, self._relay)),
             (dns, self._serve_dns),
         ]
-        tasks = [asyncio.create_task(serve(each)) for each, serve in servers if each is not None]
+        tasks = [
+            spawn_restarting(partial(serve, each), "gateway") for each, serve in servers if each is not None
+        ]
         try:
             yield
         finally:
@@ -110,9 +114,7 @@ class Gateway:
         while True:
             query, client = await loop.sock_recvfrom(server, 65536)
             if len(queries) < _DNS_QUERIES_MAX and len(query) >= 12:
-                task = asyncio.create_task(self._answer(server, query, client))
-                queries.add(task)
-                task.add_done_callback(queries.discard)
+                spawn(self._answer(server, query, client), "dns query", group=queries)
 
     async def _answer(self, server: socket.socket, query: bytes, client: tuple[str, int]) -> None:
         loop = asyncio.get_running_loop()

@@ -9,6 +9,7 @@ import socket
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
+from orchestra.aio.waiting import spawn
 from orchestra.testing.splicing import accept_forever, splice
 
 _CONNECT_SECONDS: Final = 30.0
@@ -69,7 +70,7 @@ class Relays:
                 del self._connections[task]
 
         listener = socket.create_server(("127.0.0.1", 0), backlog=1024)
-        self._servers.append(asyncio.create_task(accept_forever(listener, serve)))
+        self._servers.append(spawn(accept_forever(listener, serve), "relay"))
         return f"127.0.0.1:{listener.getsockname()[1]}"
 
     def connections_through(self, machine: str) -> list[asyncio.Task[object]]:

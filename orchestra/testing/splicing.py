@@ -7,6 +7,8 @@ import struct
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from orchestra.aio.waiting import spawn
+
 _CHUNK_BYTES: Final = 1 << 16
 _CONNECTIONS_MAX: Final = 4096
 # The pause after `accept` has failed, as it does when no file descriptor is free.
@@ -37,9 +39,7 @@ async def accept_forever(listener: socket.socket, serve: Callable[[socket.socket
             except OSError:
                 await asyncio.sleep(_RETRY_SECONDS)
                 continue
-            task = asyncio.create_task(serve_and_close(connection))
-            tasks.add(task)
-            task.add_done_callback(tasks.discard)
+            task = spawn(serve_and_close(connection), "connection", group=tasks)
     finally:
         # A task that is cancelled before its first step would not close its connection.
         await asyncio.sleep(0)

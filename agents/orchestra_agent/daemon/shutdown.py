@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio import notify
 from orchestra.aio.actor import OnDemand, actor_of
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.fencing import needs_long_lease
@@ -143,7 +144,7 @@ class AgentShutdown:
             notify.extend_stop_timeout(seconds + critical_s)
         grace_s = max(seconds - critical_s - (loop.time() - began), 0)
         # The other pods have the same deadline, so a slow pod with a CSI volume must not delay their signals.
-        stopping_others = asyncio.create_task(self.registry.stop_all(grace_s, self._may_stop_early))
+        stopping_others = spawn(self.registry.stop_all(grace_s, self._may_stop_early), "stop pods")
         try:
             await self._stop_csi_users(grace_s)
         finally:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import actor_of
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.network import POD_NETWORK_LOST
@@ -365,7 +366,7 @@ class UpdateHandler:
             if csi is None or not csi.has_volumes(uid):
                 await self._report_finished(pod)
             elif uid not in self._unpublishing:
-                self._unpublishing[uid] = asyncio.create_task(self._unpublish_and_report(pod, csi))
+                self._unpublishing[uid] = spawn(self._unpublish_and_report(pod, csi), "unpublish")
         elif self._initial is not None:
             self._initial.new[uid] = pod
         elif not (was_deferred and self._restore_grace.defer_if_needed(pod)):

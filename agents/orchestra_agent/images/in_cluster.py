@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import CallError
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.images.oci import labels
 from orchestra.images.oci.errors import FormatError
@@ -162,7 +163,7 @@ class ClusterImages(NodeImages):
                 log.warning("cannot serve images to other nodes", address=address, error=error)
                 return
             if self._session.stub is not None:
-                self._certificate_request = asyncio.create_task(certificate.tls_context())
+                self._certificate_request = spawn(certificate.tls_context(), "serving certificate")
 
     async def _find_peers(self, image_id: str) -> Sequence[str]:
         """Asks the master for the base URLs of other nodes that serve the layers of an image."""

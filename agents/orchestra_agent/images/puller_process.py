@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from orchestra.aio.waiting import spawn
 from orchestra_agent.images.contract import ImageFailure
 
 PullerMessage = dict[str, Any]
@@ -118,9 +119,7 @@ class PullerProcess:
         self._process = await asyncio.create_subprocess_exec(
             *command, stdin=pipe, stdout=pipe, limit=LINE_BYTES_MAX, start_new_session=True
         )
-        reader = asyncio.create_task(self._read(self._process))
-        self._readers.add(reader)
-        reader.add_done_callback(self._readers.discard)
+        spawn(self._read(self._process), "puller", group=self._readers)
         return self._process
 
     async def _read(self, process: asyncio.subprocess.Process) -> None:

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.network import HOST, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
@@ -355,10 +356,7 @@ class NodeNetwork:
             if proxy_drained is not None:
                 await proxy_drained
 
-        task = asyncio.create_task(finish_sync())
-        self._sync_tasks.add(task)
-        task.add_done_callback(self._sync_tasks.discard)
-        return task
+        return spawn(finish_sync(), "network sync", group=self._sync_tasks)
 
     async def close(self, *, remove: bool, keeps_mesh: bool = False) -> None:
         """Stops managing the network.

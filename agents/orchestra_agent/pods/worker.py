@@ -12,6 +12,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, assert_never
 
 from orchestra.aio.actor import MessageActor
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
@@ -486,10 +487,7 @@ class PodWorker(MessageActor[Message]):
             await self._runner.start(instruction)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(self._log_errors(work))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+        return spawn(self._log_errors(work), "pod step", group=self._tasks)
 
     async def _log_errors(self, work: Coroutine[Any, Any, None]) -> None:
         try:

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from orchestra.aio.waiting import in_daemon_thread
+from orchestra.aio.waiting import in_daemon_thread, spawn
 from orchestra.base.log import get_logger
 from orchestra.pb import core
 from orchestra_agent.node.kubelet_root import STANDARD_ROOT, KubeletRoot, is_standard
@@ -57,7 +57,7 @@ class KubeletViews:
             self._is_wanted = bool(self._runtime_namespace) and owns_mounts()
         if self._is_wanted:
             for uid in self._pods.keys() - self._mounting.keys():
-                self._mounting[uid] = asyncio.create_task(self._mount(uid))
+                self._mounting[uid] = spawn(self._mount(uid), "kubelet views")
 
     async def wait_until_mounted(self, pod: core.Pod) -> None:
         """Waits for the views of all pods if this pod looks at them, so that it finds them at its start."""

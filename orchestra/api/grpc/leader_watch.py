@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from orchestra.aio.batches import call_in_batches
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.control.agents.heartbeat_intervals import SESSIONS_MAX
 
@@ -40,7 +41,7 @@ class LeaderWatch:
     def __enter__(self) -> None:
         self._user_count += 1
         if self._leader_changed is not None and self._watch_task is None:
-            self._watch_task = asyncio.ensure_future(self._watch(self._leader_changed))
+            self._watch_task = spawn(self._watch(self._leader_changed), "leader watch")
 
     def __exit__(self, *_: object) -> None:
         self._user_count -= 1

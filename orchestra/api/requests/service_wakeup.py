@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Final
 
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import first_of, spawn_restarting
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
@@ -62,7 +62,7 @@ async def keep_service_awake(
         finally:
             ready.set()
 
-    task = asyncio.create_task(hold_at_each_leader(), name="service-use", context=contextvars.Context())
+    task = spawn_restarting(hold_at_each_leader, "service-use", context=contextvars.Context())
     try:
         await ready.wait()
         yield

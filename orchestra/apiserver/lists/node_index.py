@@ -10,6 +10,7 @@ from functools import lru_cache
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.waiting import spawn
 from orchestra.apiserver.guarded_store import TIMEOUT_SECONDS, GuardedStore, as_api_errors
 from orchestra.apiserver.lists.filters import Filter
 from orchestra.base.errors import ApiError
@@ -76,8 +77,8 @@ class NodeIndex:
         found = await self._store.range(Range(start, range_end, count_only=True))
         if found.count > INLINE_BUILD_PODS_MAX:
             # The empty context keeps the task from inheriting the context variables of this request.
-            self._building = self._building or asyncio.create_task(
-                self._build(), name="node-index", context=contextvars.Context()
+            self._building = self._building or spawn(
+                self._build(), "node-index", context=contextvars.Context()
             )
             return None
         async with self._lock:

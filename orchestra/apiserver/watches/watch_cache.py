@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from orchestra.aio.waiting import spawn
 from orchestra.apiserver.encoding import ObjectDecoder
 from orchestra.apiserver.guarded_store import as_api_errors
 from orchestra.apiserver.lists.filters import Filter
@@ -207,9 +208,7 @@ class KindFeed:
         self._loop = asyncio.get_running_loop()
         self._linger_timer = self._loop.call_later(LINGER_SECONDS, self._stop)
         # The task serves all watchers, so it must not inherit the context variables of the first request.
-        self._task = self._loop.create_task(
-            self._run(), name=f"feed/{kind.plural}", context=contextvars.Context()
-        )
+        self._task = spawn(self._run(), f"feed/{kind.plural}", context=contextvars.Context())
 
     def join(self, object_filter: Filter, revision: int) -> Cursor | None:
         """Returns a cursor for the events after a revision, or None if the feed no longer has them all."""

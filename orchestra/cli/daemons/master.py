@@ -49,11 +49,11 @@ def run_master_command(session: Session) -> int:
             if not initial_settings.follows_address:
                 await run_master(config.live, stop, [reloader], accept_faults)
                 return 0
+            from orchestra.aio.waiting import spawn_restarting
             from orchestra.cli.daemons.address_following import stop_when_address_changes
 
-            watcher = asyncio.create_task(
-                stop_when_address_changes(config.options.advertise, initial_settings.advertise, stop)
-            )
+            addresses = config.options.advertise, initial_settings.advertise
+            watcher = spawn_restarting(partial(stop_when_address_changes, *addresses, stop), "address")
             try:
                 await run_master(config.live, stop, [reloader], accept_faults)
                 return _ADDRESS_CHANGED if watcher.done() else 0

@@ -149,13 +149,19 @@ class AgentHub:
             each.node: each.outbox for each in self.sessions if each.synced
         }
         self.reachability = MasterReachability(self.sessions, objects.rng)
-        self.rounds = Rounds(objects.store, informers, lambda: self._drain_notifier.drains.last_withdrawal)
+        # Set when a task has failed without which agents get no more updates. The hub must then be replaced.
+        self.has_failed = asyncio.Event()
+        self.rounds = Rounds(
+            objects.store, informers, lambda: self._drain_notifier.drains.last_withdrawal, self.has_failed.set
+        )
         self.service_use.delay_ms = self.rounds.delay_ms
         self._drain_notifier: DrainNotifier = DrainNotifier(
             self.sessions, objects.clock, self.rounds.delay_ms
         )
         self._recorder = recorder
-        self.feed = ObjectFeed(informers, self.sessions, self.rounds, self._drain_notifier)
+        self.feed = ObjectFeed(
+            informers, self.sessions, self.rounds, self._drain_notifier, self.has_failed.set
+        )
         self.policies = self.feed.policies
         self.tags = TagFeed(objects.store, self.rounds)
         self.routes = RouteFeed(self.sessions)

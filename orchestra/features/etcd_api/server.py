@@ -8,6 +8,7 @@ from types import ModuleType
 
 from orchestra.aio.rpc.limits import USER_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
+from orchestra.aio.waiting import spawn_restarting
 from orchestra.api.requests.message_limits import ETCD_VALUES_MAX, with_value_limit
 from orchestra.apiserver import ObjectStore
 from orchestra.features.etcd_api.auth import AuthService
@@ -90,7 +91,7 @@ class EtcdServer:
         Raises: ListenError, UsageError.
         """
         port = await self._server.start(listen)
-        self._leader_watch_task = asyncio.create_task(self._methods.watch_leader())
+        self._leader_watch_task = spawn_restarting(self._methods.watch_leader, "leader watch")
         return port
 
     async def stop(self, grace_seconds: float = 1.0) -> None:

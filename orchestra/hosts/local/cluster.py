@@ -19,7 +19,7 @@ from typing import Self
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import HEALTHY_SECONDS
-from orchestra.aio.waiting import clean_up_within
+from orchestra.aio.waiting import clean_up_within, spawn
 from orchestra.base.errors import ApiError, OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.system import private_paths
@@ -321,7 +321,7 @@ class LocalCluster:
 
     async def _start_member(self, member: LocalProcess) -> None:
         await member.spawn()
-        member.watcher = asyncio.create_task(self._watch(member), name=f"up/{member.name}")
+        member.watcher = spawn(self._watch(member), f"up/{member.name}", on_failure=self.failed.set)
 
     async def _watch(self, member: LocalProcess) -> None:
         """Reports each exit of a process, and restarts it with a backoff, until the cluster stops."""

@@ -8,7 +8,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import in_thread, spawn
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.system.portability import cache_folder
@@ -293,7 +293,7 @@ class ImageCache:
         # A caller that resumes would get nothing until a new download had caught up, and might time out.
         if blob.digest not in self._downloads and not offset:
             download = Download(self._folder, blob)
-            self._downloads[blob.digest] = download, asyncio.create_task(self._download(download, name, blob))
+            self._downloads[blob.digest] = download, spawn(self._download(download, name, blob), "download")
         if blob.digest in self._downloads:
             download, _ = self._downloads[blob.digest]
             async with aclosing(download.follow(offset)) as chunks:

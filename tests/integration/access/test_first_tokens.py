@@ -95,3 +95,25 @@ async def test_an_agent_mounts_the_offered_token_without_a_call(master, tmp_path
     await until(tokens.first_attempt_done.is_set)
     assert (tokens.folder / "token").read_text() == "offered"
     tokens.remove()
+
+
+async def test_the_renewal_of_a_pods_tokens_goes_on_after_a_crash(master, tmp_path):
+    identity = identity_at(tmp_path)
+    await dial(identity, master)
+    identity.calls = None
+    pod, node = for_agent(await master.owner.create(samples.pod("p"))), NodeTokens(identity)
+    node.offer(pod.metadata.uid, "first")
+    errors = [RuntimeError("boom")]
+
+    def addresses_for_pod(addresses):
+        if errors:
+            node.offer(pod.metadata.uid, "second")
+            raise errors.pop()
+        return addresses
+
+    directory = PodDirectory(tmp_path / "p")
+    tokens = PodTokens(pod, node, directory, "", pytest.fail, pytest.fail, addresses_for_pod)
+    tokens.start()
+    await until(lambda: tokens.folder)
+    assert (tokens.folder / "token").read_text() == "second"
+    tokens.remove()

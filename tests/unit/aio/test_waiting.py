@@ -3,10 +3,18 @@
 import asyncio
 import gc
 import weakref
+from functools import partial
 
 import pytest
 
-from orchestra.aio.waiting import cancel_and_forget, clean_up_within, first_of, wait_until_set
+from orchestra.aio.waiting import (
+    cancel_and_forget,
+    clean_up_within,
+    first_of,
+    spawn,
+    spawn_restarting,
+    wait_until_set,
+)
 
 
 async def test_the_first_to_end_cancels_the_others():
@@ -100,3 +108,56 @@ async def test_the_clean_up_of_a_cancelled_task_times_out():
     await asyncio.wait([task])
     assert task.cancelled()
     assert steps == ["killed"]
+
+
+@pytest.fixture
+async def failures():
+    """The exceptions that are reported to the event loop."""
+    reported = []
+    loop = asyncio.get_running_loop()
+    before = loop.get_exception_handler()
+    loop.set_exception_handler(lambda _, context: reported.append(context["exception"]))
+    yield reported
+    loop.set_exception_handler(before)
+
+
+async def test_the_owner_hears_of_a_failure_but_not_of_a_result_or_a_cancellation(failures):
+    async def fail():
+        raise OSError
+
+    group = set()
+    heard = []
+    works = {"fails": fail(), "returns": asyncio.sleep(1), "waits": asyncio.Event().wait()}
+    for name, work in works.items():
+        task = spawn(work, name, group=group, on_failure=partial(heard.append, name))
+    await asyncio.sleep(2)
+    assert group == {task}
+    task.cancel()
+    await asyncio.sleep(1)
+    assert not group
+    assert heard == ["fails"]
+    assert list(map(type, failures)) == [OSError]
+
+
+async def test_a_loop_is_restarted_until_it_returns(failures):
+    async def run():
+        if len(failures) < 3:
+            raise OSError
+
+    await spawn_restarting(run, "loop")
+    assert len(failures) == 3
+
+
+async def test_a_loop_that_fails_while_it_is_cancelled_is_not_restarted(failures):
+    async def run():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise OSError
+
+    task = spawn_restarting(run, "loop")
+    await asyncio.sleep(1)
+    task.cancel()
+    await asyncio.sleep(60)
+    assert task.done()
+    assert len(failures) == 1

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Sequence
 
 import pytest
 
+from orchestra.aio.supervisor import Supervisor
 from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
@@ -129,6 +130,29 @@ async def test_every_term_has_a_new_control_plane_that_accepts_agents(scene: Sce
     assert again.liveness is not control_plane.liveness
     assert again.hub is not control_plane.hub
     assert scene.cold == [True, False, True, False], "it is cold until each plane has filled its caches"
+
+
+async def test_a_crash_of_the_task_that_updates_agents_replaces_the_control_plane() -> None:
+    class BrokenEvent(asyncio.Event):
+        def set(self) -> None:
+            raise RuntimeError("boom")
+
+    scene = Scene()
+    async with Supervisor("test") as supervisor:
+        supervisor.start("leader", scene.runner.run)
+        await scene.election.win()
+        await scene.agents.opened()
+        first = scene.agents.hub
+        first.rounds.join(BrokenEvent())
+        service = core.Service(
+            metadata={"namespace": "default", "name": "web"}, spec={"ports": [{"port": 80}]}
+        )
+        await scene.objects.create(service)
+        await scene.agents.opened(False)
+        await scene.election.win()
+        await scene.agents.opened()
+        assert scene.agents.hub is not first
+        assert "updates the agents" in supervisor.status()[0].last_error
 
 
 async def test_a_deposed_leaders_write_is_refused_by_the_store(scene: Scene) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.actor import Actor
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import in_thread, spawn
 from orchestra.base.errors import OrchestraError, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.pb import faults_v1_holders_pb2 as pb
@@ -112,10 +112,8 @@ class FaultInjector(Actor):
             for_holder.callback(record.close)
             self._has_records.set()
             await in_thread(self._start_holder, record, holders_words, holders_lifeline)
-            task = asyncio.create_task(self._obey(held, words, lifeline), name=f"fault/{order.id}")
+            task = spawn(self._obey(held, words, lifeline), f"fault/{order.id}", group=self._waiting)
             pipes = for_daemon.pop_all()
-        self._waiting.add(task)
-        task.add_done_callback(self._waiting.discard)
         task.add_done_callback(lambda _: pipes.close())
 
     def _start_holder(self, record: RecordFile, *pipes: int) -> None:

@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Final
 
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra_agent.features.drbd import file_system
 from orchestra_agent.features.drbd.copy_files import CopyFiles
@@ -76,7 +77,7 @@ class Mounter:
         It runs beside the other operations, because it may take minutes, and a failover must not wait for it.
         """
         if self._staging_removal is None and not self.is_mounted:
-            self._staging_removal = asyncio.create_task(asyncio.to_thread(self._files.drop_staging_copy))
+            self._staging_removal = spawn(asyncio.to_thread(self._files.drop_staging_copy), "staging removal")
 
     async def wait(self, seconds: float | None = None) -> None:
         """Waits until no operation is running, but at most `seconds`."""
@@ -90,7 +91,7 @@ class Mounter:
 
     def _start(self, operation: Callable[[], Coroutine[None, None, None]]) -> None:
         if self._task is None:
-            self._task = asyncio.create_task(self._run(operation()))
+            self._task = spawn(self._run(operation()), "mirror mount")
 
     async def _run(self, operation: Coroutine[None, None, None]) -> None:
         try:

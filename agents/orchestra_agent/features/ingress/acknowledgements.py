@@ -9,6 +9,8 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, Final
 
+from orchestra.aio.waiting import spawn
+
 # The longest delay. It is shorter than the 3 s that a stopping pod waits for all nodes' acknowledgements.
 _WAIT_S: Final = 2.0
 
@@ -35,7 +37,7 @@ class ProxyProgress:
         `drain` waits until the proxy's open requests to removed endpoints have finished. Meanwhile, the
         caller can already apply the next change.
         """
-        _start(drain, self._drains)
+        spawn(drain, "proxy drain", group=self._drains)
 
     def mark_applied(self, count: int) -> None:
         """Records that the proxy has applied `count` changes, an earlier value of `requested_changes`."""
@@ -53,7 +55,7 @@ class ProxyProgress:
         """
         if (self._applied_changes == self.requested_changes and not self._drains) or self._is_slow:
             return other
-        return _start(self._wait(self.requested_changes, other), self._waits)
+        return spawn(self._wait(self.requested_changes, other), "proxy update", group=self._waits)
 
     async def _wait(self, count: int, other: asyncio.Task[None] | None) -> None:
         try:
@@ -66,10 +68,3 @@ class ProxyProgress:
             self._is_slow = True
         if other is not None:
             await asyncio.wait([other])
-
-
-def _start(work: Coroutine[Any, Any, None], running: set[asyncio.Task[None]]) -> asyncio.Task[None]:
-    task = asyncio.create_task(work)
-    running.add(task)
-    task.add_done_callback(running.discard)
-    return task

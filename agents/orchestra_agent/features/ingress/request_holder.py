@@ -31,6 +31,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.features.ingress.haproxy.backends import (
@@ -203,7 +204,7 @@ class _HeldRequest:
             transport.abort()
         else:
             self._holder.requests.add(self)
-            self._task = asyncio.create_task(self._hold_and_release(transport))
+            self._task = spawn(self._hold_and_release(transport), "held request", on_failure=transport.abort)
 
     async def _hold_and_release(self, transport: asyncio.Transport) -> None:
         """Holds the connection if the gate requires it, and then splices it to HAProxy's frontend."""

@@ -9,6 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
+from orchestra.aio.waiting import spawn_restarting
 from orchestra.base.log import get_logger
 from orchestra_agent.features.ingress.haproxy.desired import (
     Address,
@@ -74,7 +75,7 @@ class SleepingRoutes:
             if catalog.scales_to_zero(key)
         }
         if self._is_any_awake() and (self._reader is None or self._reader.done()):
-            self._reader = asyncio.create_task(self._read_while_awake())
+            self._reader = spawn_restarting(self._read_while_awake, "last use")
         asleep = {"/".join(key) for key in sleepable.values() if catalog.is_asleep(key)}
         # A woken pod may be ready before it listens on its port. So `prepare` removes a waking Service's
         # endpoints from the configuration, and its requests stay held, until a test connection succeeds.

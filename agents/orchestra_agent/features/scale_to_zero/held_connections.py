@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Final
 
+from orchestra.aio.waiting import spawn_restarting
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.features.scale_to_zero.listening import until_listening
 from orchestra_agent.features.scale_to_zero.waker import WAKE_REPEAT_S
@@ -162,7 +163,7 @@ class ConnectionGate:
             self.is_shut = is_asleep
             self.holds |= is_asleep
         elif self._probe_task is None:
-            self._probe_task = asyncio.create_task(self._open_when_listening())
+            self._probe_task = spawn_restarting(self._open_when_listening, "wake probe")
         if is_asleep and self.waiting:
             self._held.wake(self.service)
 

@@ -10,10 +10,11 @@ import asyncio
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
+from functools import partial
 from ipaddress import ip_address
 from typing import Final
 
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import in_thread, spawn
 from orchestra.base.log import get_logger
 from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.features.scale_to_zero import idle_time
@@ -123,8 +124,10 @@ class PacketHolder:
         for service in self._held.services():
             for frontend in self._held.frontends(service) - self._probes.keys():
                 if frontend.protocol == PROTOCOL_NUMBERS["TCP"] and _endpoints(frontend, rules):
-                    self._probes[frontend] = asyncio.create_task(
-                        self._release_when_listening(service, frontend, rules)
+                    self._probes[frontend] = spawn(
+                        self._release_when_listening(service, frontend, rules),
+                        "wake probe",
+                        on_failure=partial(self._probes.pop, frontend, None),
                     )
                 else:
                     self._release_frontend(service, frontend)

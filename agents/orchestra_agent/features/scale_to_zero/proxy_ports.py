@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+from orchestra.aio.waiting import spawn_restarting
 from orchestra_agent.features.scale_to_zero.held_connections import ConnectionGate, HeldConnections
 from orchestra_agent.features.scale_to_zero.waker import WAKE_REPEAT_S, ServiceWaker
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
@@ -98,7 +99,7 @@ class SleepingPorts:
             if port.gate is None or not port.gate.holds:
                 return False
             held = self._datagrams[port] = _Datagrams()
-            held.task = asyncio.create_task(self._deliver(port, held))
+            held.task = spawn_restarting(partial(self._deliver, port, held), "held datagrams")
         size += OVERHEAD_BYTES
         if held.size + size <= PORT_BYTES_MAX and self._size + size <= _BYTES_MAX:
             held.queue.append(_Datagram(self._now() + self.held_connections.hold_s, size, send))

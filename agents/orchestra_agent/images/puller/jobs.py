@@ -44,7 +44,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import in_thread, spawn
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.images.distribution.client import RegistryClient
@@ -111,7 +111,7 @@ class JobRunner:
                 self._peers[job].set_result(request["peers"])
             else:
                 self._peers[job] = loop.create_future()
-                self._tasks[job] = loop.create_task(self._run(job, request))
+                self._tasks[job] = spawn(self._run(job, request), "pull")
 
     async def _run(self, job: int, request: PullerMessage) -> None:
         self._disk_budget.thresholds = request["thresholds"]

@@ -20,6 +20,7 @@ from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.aio.rpc.limits import AGENT_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.rpc.services import stub as stub_of
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_choice import MasterChooser
@@ -258,11 +259,7 @@ class MasterDialer:
         if self._replacement is not None:
             self._masters.on_switch(old.address, self._replacement.address)
             self._session_accepted.clear()
-            task = asyncio.get_running_loop().create_task(
-                self._close_retired_later(old.exit_stack.pop_all()), name="parked"
-            )
-            self._closing_tasks.add(task)
-            task.add_done_callback(self._closing_tasks.discard)
+            spawn(self._close_retired_later(old.exit_stack.pop_all()), "parked", group=self._closing_tasks)
 
     async def _close_retired_later(self, exit_stack: contextlib.AsyncExitStack) -> None:
         async with exit_stack:

@@ -13,6 +13,7 @@ from typing import Final
 
 from dns.rdatatype import RdataType
 
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.objects.network.custom_dns.rules import Server
 from orchestra_agent.network.dns.cache import AnswerCache
@@ -123,7 +124,7 @@ class DnsForwarder:
     def _start_or_join_lookup(self, question: DnsQuestion, client: str) -> asyncio.Task[DnsAnswer] | None:
         """Returns the lookup task for a question, or None if a new task would exceed the quota."""
         if question not in self._lookups and self._quota.take(client):
-            self._lookups[question] = asyncio.create_task(self._look_up(question, client))
+            self._lookups[question] = spawn(self._look_up(question, client), "dns lookup")
         return self._lookups.get(question)
 
     async def _look_up(self, question: DnsQuestion, client: str) -> DnsAnswer:

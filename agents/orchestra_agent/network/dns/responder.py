@@ -15,6 +15,7 @@ from dns.rdataclass import RdataClass
 from dns.rdatatype import RdataType
 from dns.rdtypes.ANY.CNAME import CNAME
 
+from orchestra.aio.waiting import spawn
 from orchestra.objects.network.custom_dns import SettingsFile
 from orchestra.objects.network.custom_dns.rules import Server
 from orchestra.objects.network.dns_service import DNS_SERVICE, is_served_by_nodes
@@ -290,7 +291,7 @@ class DnsResponder:
                 answer = await self._resolve_route(question, route, client)
             return _encode(query, aliases, self._keep_search_going(question, answer), limit)
 
-        task = asyncio.create_task(reply())
+        task = spawn(reply(), "dns reply")
         self._waiting[task] = client
         task.add_done_callback(lambda done: self._quota.release(self._waiting.pop(done)))
         return task

@@ -8,6 +8,7 @@ import socket
 from collections.abc import Callable
 from typing import Final
 
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra_agent.network.dns.quota import Quota
 from orchestra_agent.network.dns.settings import QUERY_BYTES_MAX, DnsServerSettings
@@ -71,7 +72,7 @@ class TcpServer:
         # With a limit of 0, `drain` in `_next_query` waits until the kernel has accepted all written replies.
         # So a client that reads no replies cannot make them pile up in memory.
         writer.transport.set_write_buffer_limits(0)
-        task = asyncio.create_task(self._serve_connection(reader, writer, peer[0]))
+        task = spawn(self._serve_connection(reader, writer, peer[0]), "dns connection")
         self._connections[task] = (peer[0], writer)
         task.add_done_callback(self._connection_ended)
 

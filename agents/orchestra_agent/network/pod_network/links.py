@@ -14,7 +14,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import Actor, OnDemand, actor_of
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import in_thread, spawn
 from orchestra.base.addresses import host_port
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
@@ -301,9 +301,7 @@ class PodLinks:
             if each.protocol != "SCTP"
         }
         self._proxy.set_host_ports(uid, targets)
-        task = asyncio.create_task(self._proxy.sync())
-        self._proxy_syncs.add(task)
-        task.add_done_callback(self._proxy_syncs.discard)
+        spawn(self._proxy.sync(), "host ports", group=self._proxy_syncs)
 
     def release(self, uid: str) -> None:
         """Frees the addresses and hostPorts of a pod that has ended. The kernel deletes the pod's link."""

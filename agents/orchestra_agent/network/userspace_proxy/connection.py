@@ -11,6 +11,7 @@ import contextlib
 import socket
 from typing import Final, Protocol, cast
 
+from orchestra.aio.waiting import spawn
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.kernel.sockets import connect
 from orchestra_agent.network.services.endpoints import Address, ProxyRoute
@@ -199,7 +200,7 @@ class ProxiedConnection:
             transport.abort()
             return
         self._balancer.open_connections += 1
-        self._task = asyncio.get_running_loop().create_task(self._connect(transport))
+        self._task = spawn(self._connect(transport), "proxy connection", on_failure=transport.abort)
 
     async def _connect(self, transport: asyncio.Transport) -> None:
         """Tries endpoints until one accepts. Resets the client's connection if none does in time."""

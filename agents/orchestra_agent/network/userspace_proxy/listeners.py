@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection
 from functools import partial
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.waiting import spawn_restarting
 from orchestra.base.log import get_logger
 from orchestra_agent.network.kernel.netstat import program_on_port
 from orchestra_agent.network.kernel.sockets import datagram_socket
@@ -124,7 +125,7 @@ class NodePortListeners:
 
     def _listen_again(self) -> None:
         self._retry = None
-        self._retry_task = asyncio.get_running_loop().create_task(self._listen())
+        self._retry_task = spawn_restarting(self._listen, "proxy listeners")
 
     async def _report(self, proxy_port: ProxyPort, error: OSError) -> None:
         now = asyncio.get_running_loop().time()

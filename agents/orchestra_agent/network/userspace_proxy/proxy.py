@@ -21,6 +21,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Protocol, cast
 
+from orchestra.aio.waiting import spawn
 from orchestra.pb import core
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import (
@@ -200,10 +201,7 @@ class NodePortProxy:
                     raise
         if not answers:
             return None
-        waiting = asyncio.get_running_loop().create_task(_wait_for(answers))
-        self._answer_waits.add(waiting)
-        waiting.add_done_callback(self._answer_waits.discard)
-        return waiting
+        return spawn(_wait_for(answers), "last answers", group=self._answer_waits)
 
     def _routes(self, key: ServiceKey) -> list[ProxyRoute]:
         namespace, _ = key

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.waiting import spawn
 from orchestra_agent.network.kernel.sockets import connect
 from orchestra_agent.network.services.endpoints import Address
 
@@ -56,7 +57,7 @@ class UnhealthyEndpoints:
 
     def _start(self, address: Address, *, at_once: bool) -> None:
         if address not in self._probes and not self._closed and len(self._probes) < _ENDPOINTS_MAX:
-            probe = asyncio.get_running_loop().create_task(self._probe(address, at_once))
+            probe = spawn(self._probe(address, at_once), "endpoint probe")
             self._probes[address] = probe
             probe.add_done_callback(lambda _: self._probes.pop(address, None))
 

@@ -16,8 +16,10 @@ import asyncio
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from orchestra.aio.mailbox import MailboxClosed
+from orchestra.aio.waiting import spawn_restarting
 from orchestra.base.histogram import Histograms
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -103,16 +105,18 @@ class Prober:
             if not should_run or (only_readiness and probe_type is not ProbeType.READINESS):
                 self._cancel(probe_type)
             elif probe_type not in self._tasks:
-                probing = self._run(probe_type, getattr(self._container, field), age_ns / NS_PER_SECOND)
+                probing = partial(
+                    self._run, probe_type, getattr(self._container, field), age_ns / NS_PER_SECOND
+                )
                 name = f"probe/{self._container.name}/{probe_type.value}"
-                self._tasks[probe_type] = asyncio.get_running_loop().create_task(probing, name=name)
+                self._tasks[probe_type] = spawn_restarting(probing, name)
 
     def start_health_check(self, check: HealthCheck, age_ns: int, *, is_starting: bool) -> None:
         """Starts a Docker health check. `is_starting` means that it has not passed or failed finally yet."""
         if self._health_task is None:
-            checking = self._check_health(check, age_ns, is_starting=is_starting)
+            checking = partial(self._check_health, check, age_ns, is_starting=is_starting)
             name = f"probe/{self._container.name}/health"
-            self._health_task = asyncio.get_running_loop().create_task(checking, name=name)
+            self._health_task = spawn_restarting(checking, name)
 
     def stop_health_check(self) -> None:
         """Stops the Docker health check, if one runs."""

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from orchestra.aio.mailbox import MailboxClosed
-from orchestra.aio.waiting import in_daemon_thread
+from orchestra.aio.waiting import first_of, in_daemon_thread
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import hostname_of
@@ -204,12 +204,12 @@ class PodSandbox:
         self._context.reporter.record(
             self.pod, instructions.RecordEvent("Warning", "AddressMissing", message, container="")
         )
-        await self._wait_unless_stopping(assigned.wait())
+        await first_of(assigned.wait(), self._stopping.wait())
 
     async def _wait_for_lease(self) -> bool:
         """Waits until the node has its lease, if the pod needs that. Returns False if the pod stops first."""
         if needs_long_lease(self.pod):
-            await self._wait_unless_stopping(self._context.wait_for_long_lease(self.pod.metadata.uid))
+            await first_of(self._context.wait_for_long_lease(self.pod.metadata.uid), self._stopping.wait())
             if self._stopping.is_set():
                 return False
         if self.leased or not needs_lease(self.pod):
@@ -220,16 +220,8 @@ class PodSandbox:
             # No await may come before this line, or the lease could expire without stopping the pod.
             self.leased = True
 
-        await self._wait_unless_stopping(acquire())
+        await first_of(acquire(), self._stopping.wait())
         return self.leased
-
-    async def _wait_unless_stopping(self, awaited: Awaitable[object]) -> None:
-        waits = [asyncio.ensure_future(awaited), asyncio.ensure_future(self._stopping.wait())]
-        try:
-            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for wait in waits:
-                wait.cancel()
 
 
 def sandbox_spec(

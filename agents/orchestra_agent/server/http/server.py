@@ -15,7 +15,7 @@ from typing import Final
 
 from orchestra.aio.http1 import BadHead, ServerConnection
 from orchestra.aio.rpc.native.certificates import authority_of
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import first_of, spawn
 from orchestra.base.errors import BadRequest, OrchestraError
 from orchestra.base.log import get_logger
 from orchestra_agent.server.http.access import AccessControl, Client
@@ -70,12 +70,10 @@ class HttpsServer:
             oldest = next(task for task, each in self._unproven.items() if each == busiest)
             del self._unproven[oldest]
             oldest.cancel()
-        task = asyncio.get_running_loop().create_task(self._run(connection, address), name="kubelet-api")
-        self._tasks.add(task)
+        task = spawn(self._run(connection, address), "kubelet-api", group=self._tasks)
         self._unproven[task] = address
 
         def forget(_: object) -> None:
-            self._tasks.discard(task)
             self._proven.discard(task)
             self._unproven.pop(task, None)
             connection.close()

@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable, Mapping
 from functools import partial
 from typing import Final, Generic, TypeVar
 
-from orchestra.aio.waiting import in_daemon_thread
+from orchestra.aio.waiting import in_daemon_thread, spawn
 from orchestra.base.log import get_logger
 
 log = get_logger("agent")
@@ -76,7 +76,7 @@ class SlowReadings(Generic[T]):
         due.sort(key=lambda pair: pair[0].took_seconds)
         batches = [[each] for each in due] if self._may_hang else [due]
         for batch in filter(None, batches):
-            task = asyncio.get_running_loop().create_task(in_daemon_thread(partial(_measure, batch)))
+            task = spawn(in_daemon_thread(partial(_measure, batch)), "measure")
             for reading, _ in batch:
                 reading.task = task
                 reading.awaited_until = now + WAIT_SECONDS

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from orchestra.aio.actor_reports import actors_report
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.supervisor import ActorStatus
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import metrics_v1_pb2 as metrics
@@ -51,9 +52,7 @@ class UsageReporter:
 
     def answer(self, request: wire.Measure, stub: "AgentsAsyncStub", ask_features: AskFeatures) -> None:
         """Starts a task that measures, and sends the result to the master in a separate PushUsage call."""
-        task = asyncio.get_running_loop().create_task(self._answer(request, stub, ask_features), name="usage")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        spawn(self._answer(request, stub, ask_features), "usage", group=self._tasks)
 
     async def _answer(
         self, request: wire.Measure, stub: "AgentsAsyncStub", ask_features: AskFeatures

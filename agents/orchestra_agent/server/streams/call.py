@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from orchestra.aio.rpc.contract import Call, CallError
+from orchestra.aio.waiting import spawn
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra_agent.server.streams.descriptors import AsyncFile
 
@@ -35,7 +36,7 @@ class StreamCall:
 
     def receive(self, handle: Callable[[streams.StreamInput], Awaitable[None]]) -> None:
         """Starts a task that calls `handle` with each message from the client, one after another."""
-        self._receiver = asyncio.get_running_loop().create_task(self._receive(handle))
+        self._receiver = spawn(self._receive(handle), "stream input", on_failure=self._call.cancel)
 
     async def _receive(self, handle: Callable[[streams.StreamInput], Awaitable[None]]) -> None:
         try:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.aio.rpc.metadata import OPEN_STREAM_ID
+from orchestra.aio.waiting import spawn
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import COPY_COMMAND
@@ -77,7 +78,7 @@ class StreamServer:
                 ended.cancel()
             return
         id_ = message.open_log.id if message.HasField("open_log") else message.open_stream.id
-        task = asyncio.get_running_loop().create_task(self._run_stream(id_, message, stub), name="stream")
+        task = spawn(self._run_stream(id_, message, stub), "stream")
         self._tasks[id_] = task
         task.add_done_callback(lambda _: self._tasks.pop(id_, None))
         if message.open_stream.request.port.for_master:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
+from orchestra.aio.waiting import spawn
 from orchestra.base.errors import OrchestraError
 from orchestra.pb import core
 from orchestra.pb import streams_v1_pb2 as streams
@@ -122,9 +123,7 @@ def _discard_output(pipe: AsyncFile) -> None:
     if len(_discarding) >= _DISCARDING_MAX:
         pipe.close()
         return
-    task = asyncio.get_running_loop().create_task(discard(), name="discard-output")
-    _discarding.add(task)
-    task.add_done_callback(_discarding.discard)
+    spawn(discard(), "discard-output", group=_discarding)
 
 
 async def run_command(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:

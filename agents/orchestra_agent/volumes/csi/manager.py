@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import Branch
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.objects.volumes.csi import unique_name
 from orchestra.pb import agent_v1_pb2 as wire
@@ -273,7 +274,7 @@ class _StatsCollector:
         answer = self._answers.get(volume)
         is_current = answer is not None and asyncio.get_running_loop().time() < answer.expires_at
         if not is_current and volume not in self._calls:
-            self._calls[volume] = asyncio.create_task(self._call(driver, volume, target))
+            self._calls[volume] = spawn(self._call(driver, volume, target), "volume stats")
 
     async def _call(self, driver: Driver, volume: NodeVolume, target: Target) -> None:
         request = csi.NodeGetVolumeStatsRequest(

@@ -15,6 +15,7 @@ from typing import Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.contract import CallError, Code, Tls
+from orchestra.aio.waiting import spawn_restarting
 from orchestra.base import service_account_files
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.service_accounts import (
@@ -105,7 +106,7 @@ class PodTokens:
             self.first_attempt_done.set()
         elif self._task is None:
             self._node.pods.add(self)
-            self._task = asyncio.create_task(self._run())
+            self._task = spawn_restarting(self._run, "pod tokens")
 
     async def _run(self) -> None:
         # Yield, so that the pod's worker first asks the spawner for the pod's sandbox. The spawner then

@@ -14,7 +14,7 @@ from functools import partial
 
 from orchestra.aio.pipes import PIPE_CHUNK_BYTES, Pipe
 from orchestra.aio.racing import first_to_succeed
-from orchestra.aio.waiting import cancel_and_forget, first_of
+from orchestra.aio.waiting import cancel_and_forget, first_of, spawn
 from orchestra.api.requests.tunnel import ByteStream
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.security.access.calls import CALLER, MasterCaller
@@ -40,9 +40,7 @@ class BackgroundConnection:
         self._failure: Exception | None = None
         # The task gets an empty context. Otherwise it would inherit CALLER, the user whose API request
         # happened to open this connection.
-        self.task = asyncio.create_task(
-            self._run(connector, leader_changed), name="outbound", context=contextvars.Context()
-        )
+        self.task = spawn(self._run(connector, leader_changed), "outbound", context=contextvars.Context())
         self.task.add_done_callback(self._on_task_done)
 
     @property

@@ -10,6 +10,7 @@ import h11
 
 from orchestra.aio import http1
 from orchestra.aio.memory import release_memory_soon
+from orchestra.aio.waiting import spawn
 from orchestra.api.requests.http_responses import ZLIB_WBITS_BY_ENCODING, headers_of, next_event
 from orchestra.api.requests.outbound.dialer import BackgroundConnection
 from orchestra.api.requests.tunnel import TlsTunnel
@@ -82,7 +83,7 @@ class HttpConnection:
         if request.read_body is None and len(request.body) <= _REQUEST_PIECE_BYTES:
             await self.tls.write(head + http.send(h11.Data(request.body)) + http.send(h11.EndOfMessage()))
         else:
-            self._sender = asyncio.create_task(self._send(head, request))
+            self._sender = spawn(self._send(head, request), "request body", on_failure=self.transport.close)
         while True:
             event = await next_event(http, self.tls)
             assert isinstance(event, h11.Response | h11.InformationalResponse)

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.loading import import_in_thread
+from orchestra.aio.waiting import spawn_restarting
 from orchestra.api.rest.aggregation.discovery import version_discovery
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.extension_client import (
@@ -72,9 +73,7 @@ class ApiServiceDocuments:
         self.wait_deadline = asyncio.get_running_loop().time() + FIRST_FETCH_SECONDS
         # The empty context keeps the task from inheriting the current request's context variables, such as
         # the caller's identity.
-        self._task = asyncio.create_task(
-            self._refresh_loop(), name="aggregated", context=contextvars.Context()
-        )
+        self._task = spawn_restarting(self._refresh_loop, "aggregated", context=contextvars.Context())
 
     def is_current_for(self, service: "apiregistration.APIService") -> bool:
         """Whether the task still runs, and was started for this revision of the APIService or a later one."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.pipes import Pipe
 from orchestra.aio.rpc.web import HttpRequest
+from orchestra.aio.waiting import spawn
 from orchestra.api.requests.pod_streams import PodStreams, complete_stream_request, find_pod
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.pods.channels import StreamChannel, serve
@@ -189,7 +190,7 @@ class _Relay:
         code = 0
         inputs: asyncio.Queue[streams.StreamInput] = asyncio.Queue(1)
         readers = [
-            asyncio.create_task(read(channels[type_].inbox, inputs))
+            spawn(read(channels[type_].inbox, inputs), "exec input")
             for type_, read in ((_RESIZE, _read_sizes), (_STDIN, _read_input))
             if type_ in channels
         ]

@@ -12,6 +12,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable
 from typing import Final
 
+from orchestra.aio.waiting import spawn
 from orchestra.control.agents.delivery.shared_chunks import SharedEntry
 from orchestra.control.agents.delivery.shared_table import SharedTable
 from orchestra.informers import Informers
@@ -41,7 +42,14 @@ class Rounds:
     from the ready endpoints is urgent. `drain_version` returns a number that rises with each such removal.
     """
 
-    def __init__(self, store: Store, informers: Informers, drain_version: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        store: Store,
+        informers: Informers,
+        drain_version: Callable[[], int],
+        on_failure: Callable[[], None],
+    ) -> None:
+        self._on_failure = on_failure
         self.table = SharedTable()
         self._store = store
         self._drain_version = drain_version
@@ -108,7 +116,7 @@ class Rounds:
                 # objects, and the informer that is calling may not have delivered all of them yet.
                 self.table.seal(revision=0, drain_version=self._drain_version())
         elif self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="rounds")
+            self._task = spawn(self._run(), "rounds", on_failure=self._on_failure)
         return True
 
     def record_subscription(self) -> None:

@@ -78,7 +78,12 @@ class ObjectFeed:
     """Turns the informers' changes into updates, and reports pods and EndpointSlices to the DrainNotifier."""
 
     def __init__(
-        self, informers: Informers, sessions: SessionTable, rounds: Rounds, drain_notifier: DrainNotifier
+        self,
+        informers: Informers,
+        sessions: SessionTable,
+        rounds: Rounds,
+        drain_notifier: DrainNotifier,
+        on_failure: Callable[[], None],
     ) -> None:
         self.pods = informers.of(POD)
         self.network = NetworkFeed(informers, sessions, rounds)
@@ -86,13 +91,15 @@ class ObjectFeed:
         self.load_project_pods: Callable[[Rounds], ProjectPods | None] = lambda rounds: None
         self.project_pods: ProjectPods | None = None
         self._volumes = VolumeFeed(informers, sessions)
-        self.policies = PolicyFeed(informers, sessions, lambda pod: self._send_pod(pod.spec.nodeName, pod))
+        self.policies = PolicyFeed(
+            informers, sessions, lambda pod: self._send_pod(pod.spec.nodeName, pod), on_failure
+        )
         self._services = informers.of(SERVICE)
         self._service_selectors = ServiceSelectorIndex()
         self._slices = informers.of(ENDPOINT_SLICE)
         self._slices.add_index(_BY_TERMINATING_POD, _terminating_index_keys)
         self._slices.add_index(BY_SERVICE, service_of)
-        self._guard = SliceGuard(informers, self.policies, self._send_derived)
+        self._guard = SliceGuard(informers, self.policies, self._send_derived, on_failure)
         self._replica_sets = informers.of(REPLICA_SET)
         self._deployments = informers.of(DEPLOYMENT)
         self._configs = ConfigFeed(informers, sessions)

@@ -15,6 +15,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import Final
 
+from orchestra.aio.waiting import spawn
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.pb import agent_v1_pb2 as agent
@@ -100,7 +101,7 @@ class LoadResampler:
         request = self._requests.setdefault(key, _ResampleRequest(window_ms))
         request.window_ms = min(request.window_ms, window_ms)
         if key not in self._tasks:
-            self._tasks[key] = asyncio.get_running_loop().create_task(self._serve(key), name="resample")
+            self._tasks[key] = spawn(self._serve(key), "resample")
         return request
 
     async def _serve(self, key: Hashable) -> None:

@@ -8,6 +8,7 @@ stores the reports in `PodLoads`.
 import asyncio
 from typing import Final
 
+from orchestra.aio.waiting import spawn, spawn_restarting
 from orchestra.control.agents.feeds.load_resampling import LoadResampler
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
@@ -62,9 +63,7 @@ class LoadFeed:
         session = self._sessions.get(node)
         task = self._tasks.get(node)
         if session is not None and (task is None or task.done()):
-            self._tasks[node] = asyncio.get_running_loop().create_task(
-                self._send(session), name=f"loads/{node}"
-            )
+            self._tasks[node] = spawn(self._send(session), f"loads/{node}")
 
     async def _send(self, session: AgentSession) -> None:
         await asyncio.sleep(GATHER_SECONDS)
@@ -75,9 +74,7 @@ class LoadFeed:
             return
         self._following[session.node] = session
         if self._query_task is None or self._query_task.done():
-            self._query_task = asyncio.get_running_loop().create_task(
-                self._query_periodically(), name="loads"
-            )
+            self._query_task = spawn_restarting(self._query_periodically, "loads")
 
     async def _query_periodically(self) -> None:
         loop = asyncio.get_running_loop()

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.waiting import spawn
 from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.sessions import SessionTable
@@ -50,8 +51,13 @@ class PolicyFeed:
     """
 
     def __init__(
-        self, informers: Informers, sessions: SessionTable, release: Callable[[core.Pod], None]
+        self,
+        informers: Informers,
+        sessions: SessionTable,
+        release: Callable[[core.Pod], None],
+        on_failure: Callable[[], None],
     ) -> None:
+        self._on_failure = on_failure
         self._policies = informers.of(NETWORK_POLICY)
         self._pods = informers.of(POD)
         self._namespaces = informers.of(NAMESPACE)
@@ -231,7 +237,7 @@ class PolicyFeed:
 
     def _wake(self) -> None:
         if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._work())
+            self._task = spawn(self._work(), "policies", on_failure=self._on_failure)
 
     async def _work(self) -> None:
         while self._has_changes() or self._waiting or self._is_sweep_due:

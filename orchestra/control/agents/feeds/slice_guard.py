@@ -14,6 +14,7 @@ from itertools import chain
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.waiting import spawn
 from orchestra.apiserver.recorder import Recorder
 from orchestra.base.log import get_logger
 from orchestra.control.agents.feeds.policies import PolicyFeed
@@ -78,8 +79,13 @@ class SliceGuard:
     """`resend` gets a slice whose withheld endpoints have changed, although the stored object has not."""
 
     def __init__(
-        self, informers: Informers, policies: PolicyFeed, resend: Callable[[discovery.EndpointSlice], None]
+        self,
+        informers: Informers,
+        policies: PolicyFeed,
+        resend: Callable[[discovery.EndpointSlice], None],
+        on_failure: Callable[[], None],
     ) -> None:
+        self._on_failure = on_failure
         self._informers = informers
         self._slices = informers.of(ENDPOINT_SLICE)
         self._services = informers.of(SERVICE)
@@ -239,7 +245,7 @@ class SliceGuard:
     def _check_soon(self, keys: Iterable[Key]) -> None:
         self._due.update(dict.fromkeys(keys))
         if self._due and self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._run_passes(), name="slice guard")
+            self._task = spawn(self._run_passes(), "slice guard", on_failure=self._on_failure)
 
     async def _run_passes(self) -> None:
         while self._due:

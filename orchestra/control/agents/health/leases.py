@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from orchestra.aio.time_slicing import iterate_time_sliced
+from orchestra.aio.waiting import spawn
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.control.agents.delivery.outbox import Outbox
@@ -61,7 +62,7 @@ class LeaseRenewer:
         """
         self._unanswered[outbox] = asked_ns
         if self._task is None or self._task.done():
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="leases")
+            self._task = spawn(self._run(), "leases")
 
     def stop(self) -> None:
         """Drops the unanswered heartbeats."""

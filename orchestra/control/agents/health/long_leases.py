@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from orchestra.aio.waiting import spawn
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
@@ -105,7 +106,7 @@ class LongLeaseGrants:
                 return
         elif not change.writer.done():
             return
-        change.writer = asyncio.create_task(self._write(node, change), name=f"long-lease/{node}")
+        change.writer = spawn(self._write(node, change), f"long-lease/{node}")
 
     def forget(self, node: str) -> None:
         """Abandons the change for a deleted Node."""

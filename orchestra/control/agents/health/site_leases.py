@@ -17,6 +17,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from orchestra.aio.waiting import spawn
 from orchestra.apiserver import ObjectStore
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.health.long_leases import write_terms
@@ -86,7 +87,7 @@ class SiteLeases:
             if wanted != current and (confirmed_ns or current is None):
                 self._changes[name] = _Change(wanted, self._objects.clock.monotonic_ns())
         elif confirmed_ns > change.revoked_ns and (change.writer is None or change.writer.done()):
-            change.writer = asyncio.create_task(self._write(name, change), name=f"site-lease/{name}")
+            change.writer = spawn(self._write(name, change), f"site-lease/{name}")
 
     def forget(self, name: str) -> None:
         """Abandons the change for a deleted Node."""

@@ -13,6 +13,7 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.waiting import spawn
 from orchestra.apiserver.authors import EXEMPT, writing_as
 from orchestra.base.errors import ApiError, PreconditionFailed, Unavailable
 from orchestra.base.log import get_logger
@@ -76,7 +77,7 @@ class MeshManager:
         self._wake = asyncio.Event()
         self._writing = asyncio.Lock()
         # The new context keeps the task from acting as the agent whose registration has started it.
-        self._task = asyncio.create_task(self._run(), name="mesh", context=contextvars.Context())
+        self._task = spawn(self._run(), "mesh", context=contextvars.Context())
 
     def stop(self) -> None:
         self._task.cancel()

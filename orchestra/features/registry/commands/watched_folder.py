@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 import watchfiles
 
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import first_of, spawn
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.client import Client
 from orchestra.client.waiting.unready import unready_reason
@@ -254,7 +254,7 @@ class WatchedFolder:
             run: task for run, task in self._log_tasks.items() if run in runs or not task.done()
         }
         for run in runs - self._log_tasks.keys():
-            self._log_tasks[run] = asyncio.create_task(self._print_output(run[0]))
+            self._log_tasks[run] = spawn(self._print_output(run[0]), "output")
         return False
 
     async def _print_output(self, pod: str) -> None:

@@ -15,7 +15,7 @@ from typing import Final
 from urllib.parse import parse_qsl
 
 from orchestra.aio.http1 import PLAIN_TEXT, RequestHead, ServerConnection
-from orchestra.aio.waiting import in_daemon_thread
+from orchestra.aio.waiting import in_daemon_thread, spawn
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import socket_error_message
 from orchestra.cli.session import Session
@@ -65,7 +65,7 @@ async def sign_in_with_browser(
             stack.callback((await asyncio.start_server(receiver.accept, sock=listener)).close)
         session.warn(f"To sign in, open this page:\n  {attempt.url}")
         if opens_browser:
-            stack.callback(asyncio.create_task(_open_browser(session, attempt.url)).cancel)
+            stack.callback(spawn(_open_browser(session, attempt.url), "browser").cancel)
         else:
             session.warn(f"A browser on another machine needs a tunnel: ssh -L {port}:localhost:{port} HOST")
         return await receiver.tokens
@@ -124,7 +124,7 @@ class _RedirectReceiver:
 
     def accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serves a new connection in a task."""
-        task = asyncio.create_task(self._serve(reader, writer))
+        task = spawn(self._serve(reader, writer), "redirect")
         self._connections[task] = writer
         task.add_done_callback(lambda _: self._connections.pop(task).close())
 

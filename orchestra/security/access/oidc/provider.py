@@ -16,6 +16,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from orchestra.aio.long_work import compute_in_thread
+from orchestra.aio.waiting import spawn
 from orchestra.apiserver.extension_client import ExtensionTransport
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Unauthorized
@@ -234,7 +235,7 @@ class Provider:
     def _start_fetch(self) -> asyncio.Task[None]:
         """Returns the task of the pending fetch, and starts one if there is none."""
         if self._fetching is None or self._fetching.done():
-            self._fetching = asyncio.create_task(self._fetch())
+            self._fetching = spawn(self._fetch(), "sign-in keys")
         return self._fetching
 
     async def _fetch(self) -> None:

@@ -7,6 +7,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 
+from orchestra.aio.waiting import spawn
 from orchestra.base.errors import OrchestraError
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.kv.contract import NoSpace, NotProposed, StoreUnavailable
@@ -52,7 +53,7 @@ class LeaderService:
         if answer is not None:
             self._send((LeaderResponse(self._own_id, request.frm, answer),))
         elif key not in self._in_progress and not self._closed and len(self._in_progress) < ANSWERS_MAX:
-            task = asyncio.get_running_loop().create_task(self._answer_remote(request))
+            task = spawn(self._answer_remote(request), "leader request")
             self._in_progress[key] = task
             task.add_done_callback(lambda _: self._in_progress.pop(key, None))
 

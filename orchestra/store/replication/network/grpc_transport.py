@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls
 from orchestra.aio.rpc.contract import AccessGuard
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.replication.network.messages import PeerMessage
@@ -193,9 +194,7 @@ class GrpcTransport:
         peers = {peer: self._addresses_to_try(peer, addresses) for peer, addresses in self._peers.items()}
         wanted = {} if self._closed else {**self._unlisted_peers, **peers}
         for peer in [peer for peer in self._links if peer not in wanted]:
-            closing = asyncio.ensure_future(self._links.pop(peer).close())
-            self._closing.add(closing)
-            closing.add_done_callback(self._closing.discard)
+            spawn(self._links.pop(peer).close(), "close link", group=self._closing)
         for peer, addresses in wanted.items():
             link = self._links.get(peer)
             if link is None:

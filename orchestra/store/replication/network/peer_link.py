@@ -19,6 +19,7 @@ from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Code, Tls
 from orchestra.aio.rpc.limits import PEER_BYTES_MAX, PEER_KEEPALIVE
 from orchestra.aio.rpc.status import from_call_error, is_from_orchestra
+from orchestra.aio.waiting import spawn_restarting
 from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import AppendRequest, SnapshotChunk
@@ -146,7 +147,7 @@ class PeerLink:
         self._endpoint: tuple[str, Tls | None] | None = None
         # None until it is first needed.
         self._busy_notifier: BusyNotifier | None = None
-        self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer/{peer:x}")
+        self._task = spawn_restarting(self._run, f"peer/{peer:x}")
 
     @property
     def is_open(self) -> bool:

@@ -9,7 +9,7 @@ import secrets
 from collections.abc import AsyncIterator, Iterable
 from typing import Final, NamedTuple
 
-from orchestra.aio.waiting import cancel_and_forget, run_to_completion
+from orchestra.aio.waiting import cancel_and_forget, run_to_completion, spawn_restarting
 from orchestra.apiserver import ObjectStore, WriteOptions
 from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
 from orchestra.features.backups.model.inventory import WORKLOAD_KINDS, first_pods
@@ -146,7 +146,9 @@ async def mounted(objects: ObjectStore, storage: Storage, *, yields: bool) -> As
             await asyncio.sleep(4 * POLL_SECONDS)
         await delete_pod(objects, pod)
 
-    watcher = asyncio.create_task(yield_to_others()) if yields and not storage.is_shareable else None
+    watcher = (
+        spawn_restarting(yield_to_others, "yield storage") if yields and not storage.is_shareable else None
+    )
     try:
         yield await _until_mounted(objects, pod)
     finally:

@@ -11,7 +11,7 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Final
 
-from orchestra.aio.waiting import first_of, in_thread
+from orchestra.aio.waiting import first_of, in_thread, spawn
 from orchestra.base.errors import BadRequest, NotFound, OrchestraError, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.client.credentials import Credentials
@@ -96,7 +96,7 @@ class RecoveryRunner:
         for each in ended[:-_REMEMBERED_RUNS]:
             del self._runs[each]
         self._runs[run.id] = run
-        task = self._tasks[run.id] = asyncio.create_task(first_of(self._run(job, run), self._lead()))
+        task = self._tasks[run.id] = spawn(first_of(self._run(job, run), self._lead()), "restore")
         task.add_done_callback(lambda _: self._end(run))
         log.info("a restore begins", name=request.selection.name, at=request.selection.at)
         return self.get_run(pb.RunRequest(id=run.id))
@@ -142,9 +142,7 @@ class RecoveryRunner:
         run.has_ended = True
 
     def _end(self, run: pb.Run) -> None:
-        task = self._tasks.pop(run.id)
-        if not task.cancelled() and task.exception():
-            log.error("a restore has crashed", why=repr(task.exception()))
+        del self._tasks[run.id]
         if not run.has_ended:
             run.lines.add(
                 text="error: the restore was stopped: the same command continues it", is_remark=True

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.waiting import spawn
 from orchestra.base.clock import Clock
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.session import AgentSession
@@ -74,14 +75,10 @@ class SocketCache:
             await yield_if_due(for_response=True)
             if (session := self._hub.session(node)) is not None:
                 self._queried_at.update(dict.fromkeys(outdated[node], now))
-                query = asyncio.create_task(self._ask(session, outdated[node]))
-                self._queries.add(query)
-                query.add_done_callback(self._queries.discard)
+                query = spawn(self._ask(session, outdated[node]), "sockets", group=self._queries)
                 started.append(query)
         if started:
-            done, _ = await asyncio.wait(started, timeout=wait_seconds)
-            for query in done:
-                query.result()
+            await asyncio.wait(started, timeout=wait_seconds)
 
     async def _ask(self, session: AgentSession, pods: Sequence[PodId]) -> None:
         time_ns = self._clock.wall_ns()

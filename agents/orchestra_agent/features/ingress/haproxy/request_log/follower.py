@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Set
 from typing import Final, Protocol
 
+from orchestra.aio.waiting import spawn
 from orchestra.base.log import get_logger
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.features.ingress.haproxy.request_log.labels import Label, label_text_of
@@ -191,9 +192,7 @@ class RecordFollower:
             self._is_unread = False
             self._sampling = sampling
             following = self._follow(control, stream, sampling)
-            self._newest = self._loop.create_task(following, name="proxy requests")
-            self._tasks.add(self._newest)
-            self._newest.add_done_callback(self._tasks.discard)
+            self._newest = spawn(following, "proxy requests", group=self._tasks)
             # A task that is cancelled before its first step would not close them itself.
             owned = connections.pop_all()
             self._newest.add_done_callback(lambda _: owned.close())
