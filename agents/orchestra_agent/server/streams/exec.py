@@ -40,7 +40,7 @@ class Stdin:
 
     async def write(self, message: streams.StreamInput) -> None:
         """Handles a message of the client: data, the end of input, a new terminal size."""
-        if self._target is None:
+        if self._target is None or self._target.fd < 0:
             return
         if message.HasField("size") and self._tty:
             resize(self._target.fd, message.size)
