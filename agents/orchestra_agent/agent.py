@@ -92,7 +92,6 @@ class Agent:
             await parts.images.open(id_maps)
             address = await parts.create_address(stored, idle=none_running)
             await address.find()
-            # The spawner holds the proxy's listening sockets too, so they stay open while the agent restarts.
             parts.node_port_proxy.use_sockets(runtime)
             await parts.node_port_proxy.move(address.value)
             parts.node_port_proxy.on_port = parts.reporter.record_port
@@ -153,6 +152,8 @@ class Agent:
             await parts.streams.close()
             await parts.kubelet_api.close()
             await parts.node_port_proxy.close()
+            if stop_containers:
+                await parts.netd.stop_all()
             if network is not None:
                 parts.close_features()
                 await network.close(remove=stop_containers, keeps_mesh=is_shutting_down)

@@ -2,13 +2,11 @@
 
 import os
 import signal
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from orchestra_agent.runtime.spawner.server.node_port_sockets import HOLD_S
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import Asking, NetnsCluster, until
 from tests.needs import needs_pod_network
@@ -127,13 +125,12 @@ def test_a_node_that_starts_without_an_address_waits_for_it(cluster: NetnsCluste
 
 @pytest.mark.parametrize("network", ["--network=auto", HOST])
 def test_node_ports_work_over_an_agent_restart_without_a_master(cluster: NetnsCluster, network: str) -> None:
-    """Clients that connect between two agents are served by the kernel, or wait for the second one's proxy."""
+    """Clients that connect between two agents are served by the kernel, or by the first one's netd."""
     start(cluster, network)
     url = f"http://{cluster.network.address('a')}:30913/"
     until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
     cluster.stop("m")
-    # A killed agent breaks its proxy's open connections; the one client has at most one.
-    for number, lost in ((signal.SIGTERM, 0), (signal.SIGKILL, 1)):
+    for number in (signal.SIGTERM, signal.SIGKILL):
         asking = Asking(cluster, "m", url)
         cluster.stop("a", number)
         starts = cluster.log_of("a").count("agent started")
@@ -142,21 +139,9 @@ def test_node_ports_work_over_an_agent_restart_without_a_master(cluster: NetnsCl
         until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
         answered, failures = asking.end()
         assert answered
-        assert len(failures) <= lost * (network == HOST), failures
+        assert not failures
     cluster.stop("a")
     start_agent(cluster, network, "--stop-pods")
-
-
-def test_node_ports_refuse_clients_after_20_s_without_an_agent(cluster: NetnsCluster) -> None:
-    start(cluster, HOST)
-    url = f"http://{cluster.network.address('a')}:30913/"
-    until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
-    began = time.monotonic()
-    cluster.stop("a", signal.SIGKILL)
-    until(lambda: cluster.ask("m", url)[0], lambda found: "refused" in found)
-    assert time.monotonic() - began >= HOLD_S
-    start_agent(cluster, HOST, "--stop-pods")
-    until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
 
 
 # network/test_hosts.py also restarts a node of the pod network without masters.

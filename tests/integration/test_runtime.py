@@ -537,10 +537,10 @@ async def test_a_reply_whose_descriptors_the_agent_has_no_room_for_fails_alone(t
         resource.setrlimit(resource.RLIMIT_NOFILE, (lowest_free, limits[1]))
         try:
             with pytest.raises(OSError, match="Too many open files"):
-                await runtime.listen("127.0.0.1", 0)
+                await runtime.listen("127.0.0.1", 0, "TCP")
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-        with await runtime.listen("127.0.0.1", 0) as listener:
+        with await runtime.listen("127.0.0.1", 0, "TCP") as listener:
             assert listener.getsockname()[0] == "127.0.0.1"
     finally:
         await runtime.close(stop=True)

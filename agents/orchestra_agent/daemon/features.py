@@ -38,12 +38,11 @@ if TYPE_CHECKING:
     from orchestra_agent.masters.node_api import NodeApi
     from orchestra_agent.masters.session.long_lease import LongLeaseHolder
     from orchestra_agent.masters.session.master_session import MasterSession
-    from orchestra_agent.network.dns.responder import ComposeView
     from orchestra_agent.network.fallback.switch import Fallback
     from orchestra_agent.network.node_network import NodeNetwork
     from orchestra_agent.network.pod_network.host_ports import PortReservations
-    from orchestra_agent.network.servers import AddressAnnouncer
-    from orchestra_agent.network.userspace_proxy.proxy import Gates, NodePortProxy, PortsOf
+    from orchestra_agent.network.servers import ForwardingState
+    from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
     from orchestra_agent.node.address import NodeAddress
     from orchestra_agent.pods.context import WorkerContext
     from orchestra_agent.pods.kept_logs.archiver import LogArchiver
@@ -76,7 +75,9 @@ def component_metrics(
     def listening_address(port: int) -> str:
         return "" if ports.has_tcp_host_port(port) else address.value
 
-    return partial(ComponentPorts, network.catalog, network.pods.rules, network.servers, listening_address)
+    return partial(
+        ComponentPorts, network.catalog, network.pods.rules, network.servers.netd, listening_address
+    )
 
 
 def csi(dependencies: CsiDependencies) -> Factory[CsiManager]:
@@ -117,12 +118,6 @@ def add_compose_networks(network: NodeNetwork) -> OnDemand[Separator]:
 
         return lambda: Separator(network.catalog, lambda: links.layout)
 
-    def load_view() -> ComposeView:
-        from orchestra_agent.features.compose.directory import ComposeDirectory
-        from orchestra_agent.features.compose.names import ComposeNames
-
-        return partial(ComposeNames, ComposeDirectory(network.catalog))
-
     def join(pod: core.Pod, addresses: Sequence[str], namespaces: list[str]) -> None:
         from orchestra_agent.features.compose.directory import local_pod
 
@@ -131,25 +126,16 @@ def add_compose_networks(network: NodeNetwork) -> OnDemand[Separator]:
 
     separator = links.separator = OnDemand(load_separator)
     links.join_compose_networks = join
-    network.servers.load_compose_view = load_view
     return separator
 
 
 def announcer(
-    node: str, address: NodeAddress, network: NodeNetwork, reporter: NodeReporter
-) -> AddressAnnouncer:
-    from orchestra_agent.features.load_balancers.announcer import Announcer
+    node: str, network: NodeNetwork, reporter: NodeReporter
+) -> Callable[[ForwardingState | None], None]:
+    from orchestra_agent.features.load_balancers.netd_client import AnnouncerClient
 
     # When another node seems to have become unreachable, the paths are probed at once.
-    alarm = network.routes.probe_now
-    is_healthy = network.servers.is_healthy
-    return Announcer(network.catalog, node, lambda: address.value, reporter.record, alarm, is_healthy)
-
-
-def sleeping_ports(waker: ServiceWaker, ports_of: PortsOf) -> Gates:
-    from orchestra_agent.features.scale_to_zero.proxy_ports import SleepingPorts
-
-    return SleepingPorts(waker, ports_of)
+    return AnnouncerClient(network.servers.netd, node, reporter.record, network.routes.probe_now).update
 
 
 async def copy_volume(

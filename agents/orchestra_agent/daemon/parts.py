@@ -38,9 +38,11 @@ from orchestra_agent.masters.node_api import NodeApi
 from orchestra_agent.masters.session.handler import SessionHandler
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.fallback.switch import Fallback
+from orchestra_agent.network.netd.client import Netd
+from orchestra_agent.network.netd.proxy_client import ProxyClient
 from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
 from orchestra_agent.network.pod_network.host_ports import HostPortKey, PortReservations
-from orchestra_agent.network.services.catalog import ServiceKey
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.node import facts, memory, user_ids
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
@@ -61,6 +63,7 @@ from orchestra_agent.pods.managers.static_pods import StaticPodManager
 from orchestra_agent.pods.messages import NetworkChanged
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RecoveredState
+from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.server.http.listener import KubeletApi
 from orchestra_agent.server.monitoring.metering import PodMeter
@@ -104,7 +107,12 @@ class AgentParts:
         self.has_recovered = asyncio.Event()
         self.registry = PodRegistry()
         self.ports = PortReservations(settings.port_range)
-        self.node_port_proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
+        catalog = ServiceCatalog()
+        self.netd = Netd(settings.name, SpawnerFiles(settings.data_dir), catalog)
+        self._proxy_client = ProxyClient(self.netd)
+        self.node_port_proxy = NodePortProxy(
+            settings.name, settings.address or LOOPBACK, catalog, self._proxy_client
+        )
         self.identity = identity = NodeIdentity(settings)
         self.tokens = NodeTokens(identity)
         self.session = MasterSession(
@@ -130,8 +138,8 @@ class AgentParts:
             health_changed=self.registry.report_device_health,
             node_changed=self.reporter.node_changed,
         )
-        self.waker = ServiceWaker(self.node_port_proxy.catalog, self.session.outbox)
-        self.node_port_proxy.create_gates = partial(features.sleeping_ports, self.waker)
+        self.waker = self.netd.targets["waker"] = ServiceWaker(catalog, self.session.outbox)
+        self.waker.add_source(self._proxy_client.idle_ms)
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
         self.kubelet_api: KubeletApi = KubeletApi(self)
         self.streams: StreamServer = StreamServer(
@@ -201,8 +209,10 @@ class AgentParts:
             answer_as_witness=self.session.answer_as_witness,
         )
         self.network = NodeNetwork(
-            settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
+            settings, runtime, self.address, self.netd, self.node_port_proxy, self.fallback, listener
         )
+        self._proxy_client.read_screen = self.network.policies.screen
+        self.network.policies.screen_changed = self._proxy_client.screen_changed
         self.network.policies.unprotected = lambda uid: self.registry.tell_by_uid(uid, NetworkChanged())
         self.network.pods.leader = lambda: self.session.stub
         self.mesh = self.network.mesh = MeshMembership.of(settings, address, self.network)

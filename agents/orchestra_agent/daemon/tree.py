@@ -4,6 +4,7 @@ An `OnDemand` entry stays dormant until its feature is first used.
 """
 
 import asyncio
+import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable
@@ -127,10 +128,10 @@ def _network(parts: AgentParts) -> Branch:
     def start_with_layout(name: str, run: Callable[[], Awaitable[None]]) -> None:
         start(name, partial(network.run_with_layout, run))
 
-    start("dns", partial(network.servers.run_dns, parts.session.synced))
+    start("netd", partial(parts.netd.run, partial(_wait_until_current, parts)))
     start("dns-flows", network.pods.rules.delete_stale_dns_flows)
     if not is_rootless:
-        announcer = partial(features.announcer, parts.settings.name, parts.address, network, parts.reporter)
+        announcer = partial(features.announcer, parts.settings.name, network, parts.reporter)
         start("load-balancers", partial(network.servers.run_announcer, announcer))
     start("fallback", parts.fallback)
     start("port-guards", network.pods.run_port_guards)
@@ -160,6 +161,13 @@ def _network(parts: AgentParts) -> Branch:
     if network.pods.host_namespace is not None:
         start_with_layout("host-namespace", network.pods.host_namespace.run)
     return branch
+
+
+async def _wait_until_current(parts: AgentParts) -> None:
+    await parts.session.synced.wait()
+    # The condition PoliciesEnforced reports a failure.
+    with contextlib.suppress(OSError):
+        await parts.network.policies.sync()
 
 
 async def _wait_for_first_drbd_volume(parts: AgentParts) -> None:

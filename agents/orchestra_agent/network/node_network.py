@@ -2,7 +2,7 @@
 
 A node is in one of two modes. With a pod network, each pod has addresses of its own, and nftables serves
 Services. Without one, all pods use the node's network as if they had `hostNetwork`, and a userspace proxy in
-the agent serves Services. Cluster IPs do not work then, so the "fallback" gives each Service a loopback
+netd serves Services. Cluster IPs do not work then, so the "fallback" gives each Service a loopback
 address, and lists it in the pods' /etc/hosts. A rootless agent combines both modes: its pod network is in a
 separate network namespace, while the proxy and the fallback serve Services in the host's network namespace.
 
@@ -29,6 +29,7 @@ from orchestra_agent.network.health_checks.health_ports import HealthPorts
 from orchestra_agent.network.health_checks.health_state import ServiceHealth
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.layout_setup import LayoutSetup
+from orchestra_agent.network.netd.client import Netd
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.shadowed_ports import ShadowedPortReporter
 from orchestra_agent.network.node_exposure import NodeExposure
@@ -109,6 +110,7 @@ class NodeNetwork:
         settings: AgentSettings,
         runtime: LocalRuntime,
         address: NodeAddress,
+        netd: Netd,
         proxy: NodePortProxy,
         fallback: Fallback,
         listener: NetworkListener,
@@ -140,7 +142,7 @@ class NodeNetwork:
         self.policies.record = listener.record_event
         self.policies.changed = listener.conditions_changed
         self.pods.on_port_guards = self._connect_port_guards
-        proxy.screen = self.policies.screen
+        self.pods.on_address = self._pod_address_changed
         why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
         # Whether other nodes reach the pods only through a VXLAN tunnel: either --network asks for that, or
         # a rootless agent's namespace has a tunnel (otherwise `tunnel_source` is None).
@@ -163,7 +165,7 @@ class NodeNetwork:
             self._encrypted_nodes,
             listener.answer_as_witness,
         )
-        self.servers = NetworkServers(runtime, self.catalog, self._rules, self.pods.docker_pods)
+        self.servers = NetworkServers(netd, runtime, self.catalog, self._rules, self.pods.docker_pods)
         # For the VPN gateway.
         self.serve_vpn_dns = self.servers.serve_vpn_dns
         self.proxy_link = self.servers.proxy_link
@@ -370,6 +372,7 @@ class NodeNetwork:
         await self._rules.set_layout(None)
         await self.policies.use(layout=None)
         self.mesh.close()
+        self.servers.close()
         if remove:
             await self._setup.remove(with_mesh=not keeps_mesh)
 
@@ -416,6 +419,10 @@ class NodeNetwork:
         await self._listener.ranges_changed()
         self._report_condition()
 
+    def _pod_address_changed(self) -> None:
+        self.servers.netd.needed.set()
+        self.servers.netd.changed()
+
     def _connect_port_guards(self, guards: "PortGuards") -> None:
         guards.on_unguarded_change = self._listener.conditions_changed
         self._admit_cluster()
@@ -442,6 +449,7 @@ class NodeNetwork:
         netns.pod_network.internal_ranges = (
             [family.cluster_cidr for family in layout.families] if layout is not None else ()
         )
+        self.servers.netd.changed()
         self._fallback.turn_on(self._runtime, self.topology.nodes.values(), self.pods.domain)
 
     def _needs_proxy(self, service: core.Service) -> bool:

@@ -29,11 +29,11 @@ import errno
 import itertools
 import json
 import os
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
 from orchestra.base.log import get_logger
-from orchestra_agent.runtime.connection import FRAME_MAX, SpawnerConnection
+from orchestra_agent.runtime.connection import FRAME_MAX, FrameConnection
 from orchestra_agent.runtime.contract import Exit, RunningCommand, RuntimeFailure, RuntimeLost
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
@@ -66,7 +66,7 @@ class RequestTimeout(RuntimeFailure):
 class SpawnerClient:
     """The client for one connection. A background task reads it, resolves replies and queues exits."""
 
-    def __init__(self, connection: SpawnerConnection, child: int = 0) -> None:
+    def __init__(self, connection: FrameConnection, child: int = 0) -> None:
         # The spawner's pid if this process has started it, and so has to reap it; otherwise 0.
         self.child = child
         self._connection = connection
@@ -184,7 +184,9 @@ class SpawnerClient:
             self, op: Literal["pod_socket"], **fields: Unpack[requests.PodSocketRequest]
         ) -> replies.Reply: ...
         @overload
-        async def call(self, op: Literal["dns"], **fields: Unpack[requests.DnsRequest]) -> replies.Reply: ...
+        async def call(
+            self, op: Literal["dns"], *, descriptors: Sequence[int], **fields: Unpack[requests.DnsRequest]
+        ) -> replies.Reply: ...
         @overload
         async def call(
             self, op: Literal["guard_ports"], **fields: Unpack[requests.GuardPortsRequest]
@@ -198,7 +200,14 @@ class SpawnerClient:
             self, op: Literal["keep_listening"], **fields: Unpack[requests.KeepListeningRequest]
         ) -> replies.Reply: ...
 
-    async def call(self, op: str, timeout_s: float = REQUEST_TIMEOUT_S, **fields: object) -> replies.Reply:
+    async def call(
+        self,
+        op: str,
+        timeout_s: float = REQUEST_TIMEOUT_S,
+        *,
+        descriptors: Sequence[int] = (),
+        **fields: object,
+    ) -> replies.Reply:
         """Sends a request and returns its reply. Raises: RuntimeLost, RequestTimeout, RuntimeFailure."""
         if self._why_lost:
             raise RuntimeLost(self._why_lost)
@@ -206,7 +215,7 @@ class SpawnerClient:
         future = asyncio.get_running_loop().create_future()
         self._pending[request_id] = (op, future)
         try:
-            self._send(request_id, op, fields)
+            self._send(request_id, op, fields, descriptors)
             async with asyncio.timeout(timeout_s):
                 reply: replies.Reply = await future
         except TimeoutError:
@@ -227,12 +236,14 @@ class SpawnerClient:
         if not self._why_lost:
             self._send(None, op, fields)
 
-    def _send(self, request_id: int | None, op: str, fields: Mapping[str, object]) -> None:
+    def _send(
+        self, request_id: int | None, op: str, fields: Mapping[str, object], descriptors: Sequence[int] = ()
+    ) -> None:
         envelope: requests.Envelope = {"op": op, "id": request_id}
         frame = json.dumps({**envelope, **fields}).encode()
         if len(frame) > FRAME_MAX:
             raise RuntimeFailure("command and environment together are larger than 8 MiB")
-        self._connection.write(frame)
+        self._connection.write(frame, descriptors)
 
     async def exits(self) -> AsyncIterator[Exit]:
         """Yields the exit of each container. Raises: RuntimeLost when the spawner is lost."""

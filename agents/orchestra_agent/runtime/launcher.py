@@ -162,10 +162,10 @@ def clear_leftovers(data_dir: Path) -> int:
     deadline = time.monotonic() + _KILL_TIMEOUT_S
     while time.monotonic() < deadline:
         leftovers = process_tags.leftovers(node_tag)
-        spawners = process_tags.spawners(node_tag)
-        if not leftovers and not spawners:
+        helpers = process_tags.spawners(node_tag) + process_tags.netds(node_tag)
+        if not leftovers and not helpers:
             break
-        for pid in (*spawners, *leftovers):
+        for pid in (*helpers, *leftovers):
             # The tag is checked again, because pids are reused.
             process_tags.kill(pid, node_tag)
         killed.update(leftovers)

@@ -30,7 +30,7 @@ from orchestra_agent.runtime.client import (
     SpawnerClient,
     exit_of,
 )
-from orchestra_agent.runtime.connection import SpawnerConnection
+from orchestra_agent.runtime.connection import FrameConnection
 from orchestra_agent.runtime.contract import (
     CommandSettings,
     CommandStreams,
@@ -121,7 +121,7 @@ class LocalRuntime:
         child, connection = await asyncio.to_thread(
             start_spawner, SpawnerFiles(data_dir), runtime, linger_s, hidden
         )
-        return cls(SpawnerClient(SpawnerConnection(connection), child))
+        return cls(SpawnerClient(FrameConnection(connection), child))
 
     @classmethod
     async def connect(cls, data_dir: Path) -> LocalRuntime | None:
@@ -129,7 +129,7 @@ class LocalRuntime:
         if not data_dir.is_dir():
             return None
         connection = SpawnerFiles(data_dir).connect()
-        return None if connection is None else cls(SpawnerClient(SpawnerConnection(connection)))
+        return None if connection is None else cls(SpawnerClient(FrameConnection(connection)))
 
     @classmethod
     async def check_spawner(cls, data_dir: Path) -> None:
@@ -479,20 +479,22 @@ class LocalRuntime:
             "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
         )
 
-    async def listen(self, host: str, port: int) -> socket.socket:
-        """Returns a listening socket that the spawner holds too, so that it outlives the agent."""
+    async def listen(self, host: str, port: int, protocol: str) -> socket.socket:
+        """Returns a socket that the spawner holds too, so that it outlives the agent."""
         try:
-            reply = await self._client.call("listen", host=host, port=port)
+            reply = await self._client.call("listen", host=host, port=port, protocol=protocol)
         except RuntimeLost as error:
             raise ConnectionResetError(str(error)) from None
         except RuntimeFailure as error:
             raise OSError(error.errno, os.strerror(error.errno) if error.errno else str(error)) from None
         return socket.socket(fileno=reply["given"][0])
 
-    async def dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
-        """Returns the DNS server's UDP and TCP sockets, which outlive the agent. Raises: OSError."""
+    async def dns_sockets(
+        self, host: str, offered: Sequence[int] = ()
+    ) -> tuple[socket.socket, socket.socket]:
+        """Returns the DNS server's UDP and TCP sockets, as in `DnsRequest`. Raises: OSError."""
         try:
-            udp, tcp = (await self._client.call("dns", host=host))["given"]
+            udp, tcp = (await self._client.call("dns", host=host, descriptors=offered))["given"]
         except RuntimeFailure as error:
             raise OSError(f"no sockets for DNS: {error}") from None
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)
@@ -502,8 +504,8 @@ class LocalRuntime:
         reply = await self._client.call("pod_socket", pod=pod, path=str(path))
         return socket.socket(fileno=reply["given"][0])
 
-    async def close_others(self, places: Collection[tuple[str, int]]) -> None:
-        """Makes the spawner close its sockets from `listen`, except those at these hosts and ports."""
+    async def close_others(self, places: Collection[tuple[str, int, str]]) -> None:
+        """Makes the spawner close its sockets from `listen`, except those at these places."""
         with contextlib.suppress(RuntimeFailure):
             await self._client.call("keep_listening", places=list(places))
 

@@ -417,12 +417,12 @@ class LocalCluster:
         agent. Nor is it one of a restarted agent. So it is found in /proc by the node's tag.
         """
         from orchestra_agent.runtime.launcher import SpawnerFiles
-        from orchestra_agent.runtime.spawner.linux.process_tags import spawners
+        from orchestra_agent.runtime.spawner.linux.process_tags import netds, spawners
 
         roots = [member.pid] if member.pid else []
         files = SpawnerFiles(self.data_dir / member.name)
         if roots and (os.geteuid() or member.restarts) and files.tag.exists():
-            roots += spawners(files.node_tag())
+            roots += spawners(files.node_tag()) + netds(files.node_tag())
         return list(dict.fromkeys(pid for root in roots for pid in (root, *descendants(root))))
 
     async def restart(self, member: LocalProcess) -> None:

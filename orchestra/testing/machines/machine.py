@@ -58,7 +58,7 @@ class Machine:
         roots = [self.pid] if self.pid else []
         files = SpawnerFiles(self.data_dir)
         if files.tag.exists():
-            roots += process_tags.spawners(files.node_tag())
+            roots += process_tags.spawners(files.node_tag()) + process_tags.netds(files.node_tag())
         return list(dict.fromkeys(pid for root in roots for pid in (root, *descendants(root))))
 
     def network(self) -> AbstractContextManager[None]:

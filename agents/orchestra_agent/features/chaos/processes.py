@@ -100,10 +100,16 @@ def exclude_volume_pauses(held: HeldFault, data_dir: Path, stack: contextlib.Exi
         raise NoEffect("the copy of a volume has paused pods: try again when it is done")
 
 
+def _signal_netds(node_tag: int, signal_number: int) -> None:
+    for pid in process_tags.netds(node_tag):
+        process_tags.kill(pid, node_tag, signal_number)
+
+
 def freeze_pods(held: HeldFault, record: RecordFile) -> None:
-    """Freezes the node's pods, after noting in the record how. Raises: NoEffect, OSError."""
+    """Freezes the node's pods and its netd, after noting in the record how. Raises: NoEffect, OSError."""
     freezer_file = _node_freezer_file(held.node_tag)
     record.append(HeldFault(freezer_file=freezer_file, signals_pods=not freezer_file))
+    _signal_netds(held.node_tag, signal.SIGSTOP)
     if freezer_file:
 
         def freeze() -> bool:
@@ -123,6 +129,7 @@ def freeze_pods(held: HeldFault, record: RecordFile) -> None:
 
 def thaw_pods(held: HeldFault) -> None:
     """Resumes the pods that the record says were frozen. Raises: OSError."""
+    _signal_netds(held.node_tag, signal.SIGCONT)
     if held.freezer_file and os.path.exists(held.freezer_file):
         freezer.thaw([held.freezer_file])
         if os.path.exists(held.freezer_file) and freezer.is_frozen(held.freezer_file):

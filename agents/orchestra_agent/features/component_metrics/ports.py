@@ -9,6 +9,7 @@ import socket
 from collections.abc import Callable
 from functools import partial
 from ipaddress import ip_address
+from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import Actor
 from orchestra.aio.optional_ports import OpenServer, serve_wanted
@@ -21,12 +22,14 @@ from orchestra.objects.components import (
     MASTER_COMPONENTS,
     component_of,
 )
-from orchestra_agent.features.component_metrics.dns_meter import DnsMeter
 from orchestra_agent.features.component_metrics.rules_meter import RulesMeter
+from orchestra_agent.network.netd.client import Netd
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
-from orchestra_agent.network.servers import NetworkServers
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, Rank
+
+if TYPE_CHECKING:
+    from orchestra_agent.features.component_metrics.netd_part import DnsMeterPart
 
 
 class ComponentPorts(Actor):
@@ -39,16 +42,16 @@ class ComponentPorts(Actor):
         self,
         catalog: ServiceCatalog,
         rules: KernelServices,
-        servers: NetworkServers,
+        netd: Netd,
         address: Callable[[int], str],
     ) -> None:
         self._catalog = catalog
         self._rules = rules
-        self._servers = servers
+        self._netd = netd
         self._address = address
         self._rules_meter: RulesMeter | None = None
-        # None while no Service asks for it, because measuring slows the cached replies.
-        self._dns_meter: DnsMeter | None = None
+        self._dns_meter_settings: DnsMeterPart = netd.settings("dns-meter")
+        self._dns_meter: DnsMeterPart = netd.calls("dns-meter")
         # The ports at LOCAL_API_HOST that pods may reach.
         self._local_master_ports: set[int] = set()
         # Set it when `address` may return something else.
@@ -71,11 +74,9 @@ class ComponentPorts(Actor):
             self._rules_meter = self._rules_meter or RulesMeter(self._catalog, self._rules)
             servers[KUBE_PROXY.port] = partial(serve_metrics, read=self._proxy_metrics)
         if DNS in components:
-            self._dns_meter = self._dns_meter or DnsMeter()
+            self._netd.needed.set()
             servers[DNS.port] = partial(serve_metrics, read=self._dns_metrics)
-        else:
-            self._dns_meter = None
-        self._servers.observe_dns(None if self._dns_meter is None else self._dns_meter.observe)
+        self._dns_meter_settings.set_enabled(DNS in components)
         return {
             host_port(self._address(port), port): server
             for port, server in servers.items()
@@ -114,8 +115,8 @@ class ComponentPorts(Actor):
         return metrics
 
     async def _dns_metrics(self) -> Metrics:
-        metrics = Metrics()
-        if self._dns_meter is not None:
-            self._dns_meter.add_to(metrics, self._servers.cached_dns_replies())
-        metrics.add_process_metrics()
-        return metrics
+        try:
+            return await self._dns_meter.read()
+        except ConnectionError:
+            # The next netd counts from zero.
+            return Metrics()

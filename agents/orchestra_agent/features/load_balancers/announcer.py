@@ -10,23 +10,23 @@ Addresses are packed into 4 or 16 bytes.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Mapping
+import os
+from collections.abc import Callable
 from dataclasses import dataclass
-from ipaddress import ip_address, ip_network
-from typing import Final, NamedTuple, Self
+from ipaddress import ip_address
+from typing import Final, Self
 
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink, rtnetlink
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.rtnetlink import ADDRESS_CHANGES, LINK_CHANGES, ROUTE_CHANGES, Link, is_about_virtual_ip
-from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.features.load_balancers.blocks import addresses_in, difference
 from orchestra_agent.features.load_balancers.candidates import announced_addresses, is_candidate
 from orchestra_agent.features.load_balancers.service_health import HealthChecks
+from orchestra_agent.features.load_balancers.sites import OtherSites
 from orchestra_agent.features.load_balancers.speaker import Speaker, SpeakerStatus
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
-from orchestra_agent.network.services.frontends import parse_ip
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 log = get_logger("agent.announcer")
@@ -40,8 +40,6 @@ _NO_ENDPOINT: Final = (
     "no node in the network of this address has a working pod network and, if externalTrafficPolicy is "
     "Local, a ready endpoint"
 )
-# The prefix lengths of other sites' networks are unknown. These are the widest usual ones, by IP version.
-_LAN_PREFIX: Final = {4: 16, 6: 64}
 
 
 class Announcer:
@@ -53,6 +51,7 @@ class Announcer:
     record: records an Event about a Service.
     alarm: is called when the holder of an address seems unreachable, as a hint that its node may be down.
     is_healthy: returns whether the node's nftables rules for Services are up to date and work.
+    node_tag: makes the node's successive announcers one participant of the elections. None picks a new one.
     """
 
     def __init__(
@@ -63,7 +62,11 @@ class Announcer:
         record: Callable[[core.Service, RecordEvent], None],
         alarm: Callable[[], None] = lambda: None,
         is_healthy: Callable[[], bool] = lambda: True,
+        node_tag: int | None = None,
     ) -> None:
+        self._identity = os.urandom(8) if node_tag is None else node_tag.to_bytes(8)
+        # Whether another announcer of this node goes on with its addresses when this one ends.
+        self.has_successor = False
         self._catalog = catalog
         self._node = node
         self._address = address
@@ -123,11 +126,9 @@ class Announcer:
             self._changed.update(self._addresses)
             self._wake.set()
 
-    def set_nodes(self, nodes: Mapping[str, wire.NodeNetwork]) -> None:
-        """Sets the cluster's nodes by name. Their sites decide which addresses this node may announce."""
-        found = other_sites(nodes.values(), nodes.get(self._node) or wire.NodeNetwork())
-        if found != self._other_sites:
-            self._other_sites = found
+    def set_other_sites(self, other_sites: OtherSites) -> None:
+        if other_sites != self._other_sites:
+            self._other_sites = other_sites
             self._changed.update(self._addresses)
             self._wake.set()
 
@@ -242,7 +243,7 @@ class Announcer:
         """Starts a speaker on the link unless it has one. Returns why the link has failed, or ""."""
         if link not in self._speakers and link not in self._failed:
             try:
-                self._speakers[link] = Speaker(link, self._wake.set, self._alarm)
+                self._speakers[link] = Speaker(link, self._identity, self._wake.set, self._alarm)
             except OSError as error:
                 self._fail(link, error)
         return self._failed.get(link, "")
@@ -272,7 +273,7 @@ class Announcer:
 
     async def _close(self, link: Link) -> None:
         self._reported.pop(link, None)
-        await asyncio.shield(self._speakers.pop(link).close())
+        await asyncio.shield(self._speakers.pop(link).close(hands_over=not self.has_successor))
 
     # -- events ----------------------------------------------------------------------------------
 
@@ -353,43 +354,3 @@ class _Interfaces:
                 return link
         names = ", ".join(str(network) for network, _ in self.networks[:8]) or "none"
         return f"it is in none of the machine's Ethernet networks ({names}). Check --load-balancer-pool"
-
-
-class OtherSites(NamedTuple):
-    """What a node has to know about the nodes of other sites.
-
-    An address belongs to the site whose network contains it. If two sites use the same range, it belongs to
-    the one with the oldest node: at the other site, the address may be some other device's.
-    """
-
-    # Whether the node itself has the label node.kubernetes.io/exclude-from-external-load-balancers.
-    is_excluded: bool = False
-    # The machines' own addresses at the other sites.
-    addresses: frozenset[Ip] = frozenset()
-    # Those in overlapping ranges whose nodes are older than all nodes of this site.
-    older: frozenset[Ip] = frozenset()
-
-    def may_announce(self, network: IpNetwork) -> bool:
-        """Whether this node may announce the addresses in one of its machine's networks."""
-        return not self.is_excluded and not any(each in network for each in self.older)
-
-    def may_have(self, ip: Ip) -> bool:
-        """Whether an address that is in none of this machine's networks may be in one of another site."""
-        network = ip_network((ip, _LAN_PREFIX[ip.version]), strict=False)
-        return any(each in network for each in self.addresses)
-
-
-def other_sites(nodes: Collection[wire.NodeNetwork], own: wire.NodeNetwork) -> OtherSites:
-    """Returns the view of the node `own` on all `nodes`."""
-    # Only nodes in overlapping ranges have `created_seconds`.
-    rivals = [each for each in nodes if each.created_seconds and not each.is_excluded_from_load_balancers]
-    own_rank = min(
-        ((each.created_seconds, each.name) for each in rivals if each.site == own.site), default=None
-    )
-    others = [each for each in nodes if each.site != own.site]
-    older = [each for each in rivals if own_rank is not None and (each.created_seconds, each.name) < own_rank]
-    return OtherSites(own.is_excluded_from_load_balancers, _addresses(others), _addresses(older))
-
-
-def _addresses(nodes: Collection[wire.NodeNetwork]) -> frozenset[Ip]:
-    return frozenset(filter(None, (parse_ip(each.own_address or each.address) for each in nodes)))

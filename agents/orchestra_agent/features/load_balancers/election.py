@@ -52,7 +52,7 @@ PING_BLOCKS: Final[Blocks] = {bytes(3): 0}
 class Advertisement:
     """The message in which an agent tells the others which addresses it holds."""
 
-    # The sending agent's identity, a random 64-bit number.
+    # The sending agent's identity, a 64-bit number.
     sender: int
     # For how many intervals the sender's interface has received nothing. Of two holders of an address, the
     # holder with the longer silence yields: it was cut off, and the other has the clients' connections. At
@@ -95,7 +95,7 @@ class Election:
     """One agent's state in the election.
 
     Each time the caller wakes up, it calls `elapse`, passes in all pending input, and then calls `step` if
-    `wait_ms` is 0. `identity` is a 64-bit number that no other agent has.
+    `wait_ms` is 0. `identity` is a 64-bit number that no other node has.
     """
 
     def __init__(self, identity: int) -> None:
@@ -164,6 +164,11 @@ class Election:
         advertisements arrive over loopback, and so are no evidence that the interface works.
         """
         if advertisement.sender == self._identity:
+            # While a new agent listens, that can only be its predecessor. Later it is an echo.
+            if self._now < DEAD_MS:
+                for prefix, bits in intersection(advertisement.blocks, self._wanted).items():
+                    add(self.held, prefix, bits)
+                self._step_at = self._now
             return
         is_deaf = False if is_sibling else self._track_silence(advertisement)
         sender_wins = (advertisement.silence, advertisement.sender) < (self._silence, self._identity)

@@ -18,7 +18,8 @@ from orchestra_agent.network.health_checks.health_responder import HealthRespond
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.network.services.privacy import ServicePrivacy
-from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
+from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners, StreamServers
+from orchestra_agent.runtime.listening_sockets import OwnSockets
 
 
 class HealthChecks:
@@ -46,9 +47,10 @@ class HealthChecks:
         self._changed = False
         self._responder = HealthResponder()
         # `sync` later supplies the IP address to bind the sockets to.
-        self._listeners = NodePortListeners(
-            address="", accept=self._accept, on_port=self._report, rng=random.Random()
-        )
+        self._servers = StreamServers(self._accept)
+        self._listeners = NodePortListeners("", self._servers, self._report, random.Random())
+        # The next netd listens there before this one has stopped.
+        self._listeners.sockets = OwnSockets(reuse_port=True)
 
     def set(self, key: ServiceKey, service: core.Service | None) -> None:
         """Records a Service's health check port, or that it has none. The next `sync` applies the change."""
@@ -68,7 +70,8 @@ class HealthChecks:
     async def close(self) -> None:
         """Closes the ports and their connections."""
         self._responder.close()
-        await self._listeners.close()
+        self._listeners.close()
+        await self._servers.close()
 
     def _report(self, port: ProxyPort, why: str) -> None:
         if port in self._service_by_port:

@@ -3,7 +3,7 @@
 A *speaker*, as MetalLB calls it, runs on each link that has such addresses, and drives that link's
 `Election`.
 
-The speaker has a thread of its own, so that it keeps advertising while the agent's event loop is busy.
+The speaker has a thread of its own, so that it keeps advertising while the event loop is busy.
 Otherwise another node would take over this node's addresses, and so break the clients' connections. That
 would be needless, because the kernel forwards their packets without the agent.
 """
@@ -17,6 +17,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from functools import reduce
+from hashlib import blake2b
 from typing import Final, NamedTuple
 
 from orchestra.base.units import NS_PER_MS
@@ -58,7 +59,9 @@ class Speaker:
     still reach. Raises: OSError.
     """
 
-    def __init__(self, link: Link, changed: Callable[[], None], alarm: Callable[[], None]) -> None:
+    def __init__(
+        self, link: Link, identity: bytes, changed: Callable[[], None], alarm: Callable[[], None]
+    ) -> None:
         self.status = SpeakerStatus({}, {})
         # The exception that has ended the thread, if one has.
         self.error: Exception | None = None
@@ -77,9 +80,9 @@ class Speaker:
         self._sockets = LinkSockets(link)
         # An eventfd that wakes the thread after `_committed` has changed.
         self._wake = os.eventfd(0, os.EFD_CLOEXEC)
-        # Only the thread uses the remaining fields. The random number identifies this speaker in the
-        # election.
-        self._election = Election(int.from_bytes(os.urandom(8)))
+        self._hands_over = True
+        # Only the thread uses the remaining fields. Two of a node's links may lead to the same network.
+        self._election = Election(int.from_bytes(blake2b(identity + link.mac, digest_size=8).digest()))
         # The addresses that still have to be announced.
         self._unannounced: Blocks = {}
         # The addresses without a holder, at each of the last updates of `status`.
@@ -113,8 +116,9 @@ class Speaker:
             self._committed = (dict(self._known), dict(self._wanted))
             os.eventfd_write(self._wake, 1)
 
-    async def close(self) -> None:
-        """Hands the addresses over to other nodes, ends the thread and closes its sockets."""
+    async def close(self, *, hands_over: bool) -> None:
+        """Ends the thread and closes its sockets. `hands_over` passes the addresses to other nodes first."""
+        self._hands_over = hands_over
         self._committed = None
         os.eventfd_write(self._wake, 1)
         await self._ended.wait()
@@ -126,9 +130,10 @@ class Speaker:
     def _run(self) -> None:
         try:
             self._run_election()
-            # Advertise that this node holds nothing, so that another node takes over at once.
-            self._election.set_wanted({})
-            self._step()
+            if self._hands_over:
+                # Advertise that this node holds nothing, so that another node takes over at once.
+                self._election.set_wanted({})
+                self._step()
         except Exception as error:  # noqa: BLE001 - the announcer reports it, and starts another speaker
             self.error = error
             self._loop.call_soon_threadsafe(self._changed)

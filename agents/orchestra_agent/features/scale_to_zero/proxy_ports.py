@@ -10,16 +10,16 @@ soon as it is no longer shut.
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from orchestra.aio.waiting import spawn_restarting
 from orchestra_agent.features.scale_to_zero.held_connections import ConnectionGate, HeldConnections
-from orchestra_agent.features.scale_to_zero.waker import WAKE_REPEAT_S, ServiceWaker
+from orchestra_agent.features.scale_to_zero.waker import WAKE_REPEAT_S
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.datagrams import Send
-from orchestra_agent.network.userspace_proxy.proxy import PortsOf
+from orchestra_agent.network.userspace_proxy.server import PortsOf
 
 # The limits on the bytes of held datagrams: for one port, and for all ports.
 PORT_BYTES_MAX = 256 << 10
@@ -54,10 +54,13 @@ class _Datagrams:
 
 
 class SleepingPorts:
-    """Manages the ports of Services that can sleep. `ports_of` returns the balancers of a Service."""
+    """Manages the ports of Services that can sleep.
 
-    def __init__(self, waker: ServiceWaker, ports_of: PortsOf) -> None:
-        self.held_connections = HeldConnections(waker.wake)
+    `wake` is the method of the agent's `ServiceWaker`. `ports_of` returns the balancers of a Service.
+    """
+
+    def __init__(self, wake: Callable[[str], None], ports_of: PortsOf) -> None:
+        self.held_connections = HeldConnections(wake)
         self._ports_of = ports_of
         self._gates: dict[PortBalancer, ConnectionGate] = {}
         self._now = asyncio.get_running_loop().time
@@ -65,7 +68,6 @@ class SleepingPorts:
         self._datagrams: dict[PortBalancer, _Datagrams] = {}
         # The sum of the sizes of all held datagrams.
         self._size = 0
-        waker.add_source(self.idle_ms)
 
     def update(self, port: PortBalancer, *, sleeps: bool) -> None:
         """Creates or updates the gate of a port whose Service can sleep, after the port's route has changed.
@@ -110,7 +112,7 @@ class SleepingPorts:
             self.held_connections.wake(self._gates[port].service)
         return True
 
-    async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
+    def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
         """Returns the idle time of each Service (NAMESPACE/NAME) that has ever had traffic here."""
         now = self._now()
         idle_ms = {}

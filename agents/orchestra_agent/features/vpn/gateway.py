@@ -104,6 +104,7 @@ class VpnGateway(Actor):
         self._wake = asyncio.Event()
         self._lock = asyncio.Lock()
         self._guard = RouteGuard(network.proxy_link, network.catalog, self.wake)
+        self._guard.on_clients = network.servers.netd.settings("vpn-names").set_clients
         network.catalog.subscribe(self._service_changed)
 
     @property

@@ -12,7 +12,7 @@ import hashlib
 import socket
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from ipaddress import IPv4Network, ip_address
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from orchestra.linux.ip import Ip
 from orchestra.linux.netlink import NETFILTER, Netlink
@@ -33,7 +33,6 @@ from orchestra_agent.features.vpn.route_access import (
 from orchestra_agent.features.vpn.table import ProxyPort
 from orchestra_agent.network.dns.proxy_link import (
     UNRESTRICTED,
-    Ask,
     ProxyLink,
     RouteName,
     ServicePort,
@@ -42,10 +41,6 @@ from orchestra_agent.network.dns.proxy_link import (
 from orchestra_agent.network.netfilter import conntrack
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import parse_ip
-
-if TYPE_CHECKING:
-    from orchestra_agent.network.dns.messages import Name
-    from orchestra_agent.network.exposure.clients import Clients
 
 _VERSIONS: Final = (4, 6)
 
@@ -107,6 +102,8 @@ class RouteGuard:
         self._link = link
         self._catalog = catalog
         self._changed = changed
+        # Called with the addresses of all clients.
+        self.on_clients: Callable[[frozenset[str]], None] = lambda addresses: None
         self._policy: RoutePolicy | None = None
         # The IP versions of the node's pod network.
         self.versions: tuple[int, ...] = ()
@@ -117,7 +114,6 @@ class RouteGuard:
         self._used_services: dict[ServiceKey, core.Service | None] = {}
         link.restrictions = self._restrictions
         link.resolve = self._resolve
-        link.leads_to_proxy = _leads_to_proxy
         link.served_changed = changed
         catalog.subscribe(self._service_changed)
 
@@ -126,6 +122,7 @@ class RouteGuard:
         if policy is self._policy:
             return
         self._policy = policy
+        self.on_clients(frozenset(policy.clients if policy else ()))
         confirmed = set(self._confirmed_clients().values())
         self._known = {access: grants for access, grants in self._known.items() if access in confirmed}
         self._known |= {} if policy is None else policy.accesses
@@ -214,7 +211,7 @@ class RouteGuard:
         return None if resolved is None else resolved.restrictions
 
     def _resolve(self, name: str, client: str) -> RouteName | None:
-        """Returns what a name means to a DNS client, or None if all clients get its usual answer."""
+        """Returns what a name means to a DNS client, or None if it gets the usual answer."""
         resolved = self._current()
         if self._policy is None or resolved is None or self._link.routes is None:
             return None
@@ -224,7 +221,7 @@ class RouteGuard:
             return None
         access = self._policy.clients.get(client)
         if access is None:
-            return RouteName()
+            return None
         if access != UNRESTRICTED:
             hosts = [each for each in hosts if each in resolved.accesses[access].hosts]
         node_routes = self._link.routes
@@ -313,10 +310,3 @@ def forget_connections(clients: Collection[str], destinations: Collection[str]) 
                 is_tcp = flow.protocol == socket.IPPROTO_TCP
                 if is_tcp and flow.client.host in clients and flow.original_destination.host in destinations:
                     conntrack.delete(deleting, flow)
-
-
-async def _leads_to_proxy(name: "Name", route: RouteName, clients: "Clients", ask: Ask) -> bool:
-    # It needs dnspython, which a gateway loads only at its first query.
-    from orchestra_agent.features.vpn.route_names import leads_to_proxy
-
-    return await leads_to_proxy(name, route, clients, ask)

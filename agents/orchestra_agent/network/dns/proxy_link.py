@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 if TYPE_CHECKING:
     from orchestra.pb import routes_v1_pb2 as routes
     from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, Name
-    from orchestra_agent.network.exposure.clients import Clients
 
 # These three are as in `features/ingress/haproxy/desired.py`.
 HostKey = tuple[str, str, bool]
@@ -20,6 +19,9 @@ Address = tuple[str, int]
 Target = tuple[str, ServicePort | None]
 # Asks upstream DNS.
 Ask = Callable[["DnsQuestion"], Awaitable["DnsAnswer"]]
+# Returns the packed addresses at which a client reaches the proxy under a name. Without any, it gets the
+# usual answer.
+RouteAddresses = Callable[["Name", str, Ask], Awaitable[tuple[bytes, ...]]]
 # Stands in place of the id of an access that covers all Services.
 UNRESTRICTED: Final = "all"
 
@@ -70,10 +72,6 @@ class NodeRoutes(Protocol):
     revision: int
 
 
-async def _never(*arguments: object) -> bool:
-    return False
-
-
 class ProxyLink:
     """On a node that is no gateway, the callbacks keep their defaults, which do nothing."""
 
@@ -84,10 +82,9 @@ class ProxyLink:
         self.reconfigure: Callable[[], None] = lambda: None
         # None while that is unknown, because the agent has restarted and no master has sent the routes yet.
         self.served: ServedByProxy | None = None
-        # The gateway sets these four. See `features/vpn/route_guard.py`.
+        # The gateway sets these three. See `features/vpn/route_guard.py`.
         self.restrictions: Callable[[], VpnRestrictions | None] = lambda: None
         self.resolve: Callable[[str, str], RouteName | None] = lambda name, client: None
-        self.leads_to_proxy: Callable[[Name, RouteName, Clients, Ask], Awaitable[bool]] = _never
         self.served_changed: Callable[[], None] = lambda: None
 
     def confirm(self, served: ServedByProxy) -> None:

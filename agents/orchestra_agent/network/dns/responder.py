@@ -23,7 +23,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.dns import messages
 from orchestra_agent.network.dns.forwarder import DnsForwarder
 from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, DnsQuestion, Message, Name, Record
-from orchestra_agent.network.dns.proxy_link import ProxyLink, RouteName
+from orchestra_agent.network.dns.proxy_link import RouteAddresses
 from orchestra_agent.network.dns.quota import Quota
 from orchestra_agent.network.dns.replies import Dependency, ReplyCache
 from orchestra_agent.network.dns.settings import DnsServerSettings
@@ -70,7 +70,8 @@ ComposeView = Callable[[LocalComposePod], ClientNames]
 class DnsResponder:
     """Answers queries from the cluster's zone, and hands other names to the forwarder.
 
-    `own_address` is the IP address of this DNS server. `DnsServer` explains `docker_pods` and `proxy_link`.
+    `own_address` is the IP address of this DNS server. `DnsServer` explains `docker_pods`.
+    `route_addresses` returns the function that resolves the names of routes for a client, if it has one.
     """
 
     def __init__(
@@ -82,11 +83,11 @@ class DnsResponder:
         replies: ReplyCache,
         settings: DnsServerSettings,
         docker_pods: Mapping[str, list[str]],
-        proxy_link: ProxyLink,
+        route_addresses: Callable[[str], RouteAddresses | None],
         compose_names: Callable[[str], ClientNames | None],
     ) -> None:
         self._compose_names = compose_names
-        self._proxy_link = proxy_link
+        self._route_addresses = route_addresses
         self._docker_pods = docker_pods
         self._catalog = catalog
         self._own_address = own_address
@@ -158,13 +159,10 @@ class DnsResponder:
                 compose_names, query.question, max_records
             )
         # A question instead of an answer means that the name is outside of the cluster's zone.
-        route = None
         if isinstance(answer, DnsQuestion):
             forwarded = answer
-            if forwarded.type in _ADDRESS_TYPES:
-                route = self._proxy_link.resolve(b".".join(forwarded.name).decode("latin-1"), client)
-            if route is not None and route.addresses:
-                return self._forward(query, aliases, forwarded, limit, client, route)
+            route = self._route_addresses(client) if forwarded.type in _ADDRESS_TYPES else None
+            # This also reads the search domains again.
             cached = self._forwarder.cached(forwarded)
             if any(
                 self._zone.is_cluster_name(each.name)
@@ -173,6 +171,8 @@ class DnsResponder:
                 # This is a fully qualified name of the cluster with a search domain of the machine appended.
                 # Pods ask for it because they try the search list first (ndots:5). Do not forward it.
                 cached = _NXDOMAIN
+            elif route is not None:
+                return self._forward(query, aliases, forwarded, limit, client, route)
             if cached is None:
                 return self._forward(query, aliases, forwarded, limit, client)
             answer = self._keep_search_going(forwarded, cached)
@@ -184,7 +184,7 @@ class DnsResponder:
         if compose_names is not None:
             return reply
         docker_namespaces = set[str]().union(*self._docker_pods.values())
-        if route is not None or self._namespace_with(query.question, docker_namespaces):
+        if self._namespace_with(query.question, docker_namespaces):
             # The reply depends on the client, whereas all clients share the cache.
             return reply
         self._clear_cache_if_full()
@@ -277,7 +277,7 @@ class DnsResponder:
         question: DnsQuestion,
         limit: int,
         client: str,
-        route: RouteName | None = None,
+        route: RouteAddresses | None = None,
     ) -> bytes | asyncio.Task[bytes]:
         if not self._quota.take(client):
             # Too many queries are waiting, so reply at once: with an expired cached answer, or with SERVFAIL.
@@ -296,13 +296,13 @@ class DnsResponder:
         task.add_done_callback(lambda done: self._quota.release(self._waiting.pop(done)))
         return task
 
-    async def _resolve_route(self, question: DnsQuestion, route: RouteName, client: str) -> DnsAnswer:
+    async def _resolve_route(self, question: DnsQuestion, route: RouteAddresses, client: str) -> DnsAnswer:
         async def ask(asked: DnsQuestion) -> DnsAnswer:
             asked = self._routed(asked, asked.name)
             return self._forwarder.cached(asked) or await self._forwarder.resolve(asked, client)
 
-        if await self._proxy_link.leads_to_proxy(question.name, route, self._catalog.exposure.clients, ask):
-            return answer_outside_zone(question.name, route.addresses, question.type, len(route.addresses))
+        if addresses := await route(question.name, client, ask):
+            return answer_outside_zone(question.name, addresses, question.type, len(addresses))
         return await ask(question)
 
     def _keep_search_going(self, question: DnsQuestion, answer: DnsAnswer) -> DnsAnswer:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.network.dns.proxy_link import ProxyLink
+from orchestra_agent.network.dns.proxy_link import RouteAddresses
 from orchestra_agent.network.dns.replies import ReplyCache
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.tcp import TcpServer
@@ -35,8 +35,7 @@ class DnsServer:
 
     `docker_pods` has the namespaces that each pod with Docker options searches, by the pod's address. The
     caller updates it. As under Docker, these clients resolve the Services of those namespaces without a
-    search list. `proxy_link` has the host names of routes for the VPN's clients. The node's
-    Compose pods each have their own view of the names, so the cache of replies is not for them.
+    search list.
     """
 
     def __init__(
@@ -46,13 +45,17 @@ class DnsServer:
         resolv_conf: Path = Path("/etc/resolv.conf"),
         settings: DnsServerSettings = _DEFAULTS,
         docker_pods: Mapping[str, list[str]] | None = None,
-        proxy_link: ProxyLink | None = None,
         load_compose_view: "Callable[[], ComposeView] | None" = None,
     ) -> None:
         self._compose_pods = catalog.compose_pods
         self._load_compose_view = load_compose_view
         self._compose_view: ComposeView | None = None
-        self._proxy_link = proxy_link or ProxyLink()
+        self._route_clients = frozenset[str]()
+        self._route_addresses: RouteAddresses | None = None
+        # The clients that have their own view of the names, and so get no cached replies.
+        self._uncached: set[str] = set()
+        # Makes `serve` leave new queries to another process.
+        self._stop_reading: Callable[[], None] = lambda: None
         self._docker_pods = {} if docker_pods is None else docker_pods
         self._catalog = catalog
         self._network = network
@@ -66,6 +69,18 @@ class DnsServer:
         # Set while a monitoring stack asks for the server's metrics.
         self.observer: QueryObserver | None = None
         catalog.subscribe(self._service_changed)
+        self._compose_pods.subscribers.append(self._update_uncached)
+        self._update_uncached()
+
+    def set_route_clients(self, clients: frozenset[str], route_addresses: RouteAddresses) -> None:
+        """Makes the host names of routes resolve in their own way for the clients with these addresses."""
+        self._route_clients = clients
+        self._route_addresses = route_addresses
+        self._update_uncached()
+
+    def _update_uncached(self) -> None:
+        self._uncached.clear()
+        self._uncached.update(self._compose_pods.local, self._route_clients)
 
     def set_network(self, network: wire.ClusterNetwork) -> None:
         """Applies a new cluster domain, new pod and Service CIDRs, or new DNS settings."""
@@ -86,17 +101,29 @@ class DnsServer:
                     self.replies,
                     respond_to_udp,
                     lambda: self.observer is not None,
-                    self._compose_pods.local,
+                    self._uncached,
                 )
+                tcp_server = TcpServer(partial(self._respond, own_address, is_tcp=True), self._settings)
+
+                def stop_reading() -> None:
+                    loop.remove_reader(udp.fileno())
+                    tcp_server.stop_accepting()
+                    self._stop_reading = lambda: None
+
+                self._stop_reading = stop_reading
                 loop.add_reader(udp.fileno(), udp_server.read)
                 try:
-                    tcp_server = TcpServer(partial(self._respond, own_address, is_tcp=True), self._settings)
                     await tcp_server.serve(tcp)
                 finally:
-                    loop.remove_reader(udp.fileno())
+                    self._stop_reading()
                     responder, self._responder = self._responder, None
                     if responder is not None:
                         await responder.close()
+
+    async def finish(self) -> None:
+        """Stops taking queries from the sockets, and returns when those that it has taken are answered."""
+        self._stop_reading()
+        await asyncio.sleep(self._settings.lookup_s + self._settings.retry_s)
 
     def _service_changed(self, key: ServiceKey) -> None:
         if self._responder is not None:
@@ -110,7 +137,7 @@ class DnsServer:
         # Cached queries and replies omit their first two bytes, the message id. The same query may get a
         # truncated reply over UDP. So TCP's cache key is a one-element tuple, and UDP's is plain bytes.
         cached = self.replies.by_query.get((query[2:],) if is_tcp else query[2:])
-        if client in self._compose_pods.local:
+        if client in self._uncached:
             cached = None
         reply = query[:2] + cached if cached else self._build_reply(own_address, query, client, is_tcp)
         if self.observer is not None:
@@ -149,7 +176,7 @@ class DnsServer:
                 self.replies,
                 self._settings,
                 self._docker_pods,
-                self._proxy_link,
+                lambda client: self._route_addresses if client in self._route_clients else None,
                 self._compose_names,
             )
         return self._responder.respond(query, client, is_tcp)

@@ -47,21 +47,26 @@ class TcpServer:
         # The client's address and the writer of each connection, by the task that serves the connection.
         self._connections: dict[asyncio.Task[None], tuple[str, asyncio.StreamWriter]] = {}
         self._one_query_per_iteration = asyncio.Lock()
+        self._server: asyncio.Server | None = None
         self._closed = False
 
     async def serve(self, listening: socket.socket) -> None:
         """Serves the connections of a listening socket until it is cancelled."""
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
-        server = await asyncio.start_server(self._accept, sock=listening, limit=QUERY_BYTES_MAX)
+        self._server = await asyncio.start_server(self._accept, sock=listening, limit=QUERY_BYTES_MAX)
         try:
             await asyncio.Future()
         finally:
             self._closed = True
-            server.close()
+            self.stop_accepting()
             for task in self._connections:
                 task.cancel()
             if self._connections:
                 await asyncio.wait(self._connections)
+
+    def stop_accepting(self) -> None:
+        if self._server is not None:
+            self._server.close()
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # A client that has already reset the connection has no address.
@@ -99,7 +104,7 @@ class TcpServer:
         try:
             while query := await self._next_query(reader, writer):
                 # The server handles at most one TCP query per event loop iteration, so that a flood of
-                # queries cannot starve the rest of the agent.
+                # queries cannot starve the rest of netd.
                 async with self._one_query_per_iteration:
                     await asyncio.sleep(0)
                     reply = self._respond(query, client)

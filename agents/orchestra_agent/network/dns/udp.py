@@ -17,7 +17,7 @@ from orchestra_agent.network.dns.settings import QUERY_BYTES_MAX
 
 log = get_logger("agent.dns")
 
-# `read` returns to the event loop after this long, so that a flood of queries cannot starve the agent's other
+# `read` returns to the event loop after this long, so that a flood of queries cannot starve netd's other
 # tasks. Meanwhile the kernel drops the queries that do not fit the socket's receive buffer.
 _TIME_SLICE_S: Final = 0.001
 _RECEIVE_BUFFER_BYTES: Final = 1 << 20

@@ -62,7 +62,7 @@ class ExposureState:
         # Called after `view` or `clients` has changed.
         self.on_change: list[Callable[[], None]] = []
         # Called with a key of `host_ports` whose value has changed.
-        self.on_host_ports: Callable[[str], None] = lambda key: None
+        self.on_host_ports: list[Callable[[str], None]] = []
 
     def update(self, view: ExposureView, clients: Clients) -> None:
         if (view, clients) != (self.view, self.clients):
@@ -88,7 +88,8 @@ class ExposureState:
         if ports is not None:
             self.host_ports[key] = ports
         if ports != before:
-            self.on_host_ports(key)
+            for notify in self.on_host_ports:
+                notify(key)
 
     def private_host_ports(self, key: str) -> Iterable[HostPort]:
         found = self.host_ports.get(key)

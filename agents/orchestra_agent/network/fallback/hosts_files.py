@@ -44,6 +44,8 @@ class HostsFiles:
         while True:
             await self._services.names_changed.wait()
             self._services.names_changed.clear()
+            if self._services.is_provisional:
+                continue
             for pod in list(self._pods()):
                 await self.write(pod)
             await asyncio.sleep(_BATCH_WAIT_S)

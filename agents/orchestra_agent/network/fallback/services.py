@@ -129,9 +129,21 @@ class LoopbackServices:
         # Set when the result of `names` has changed.
         self.names_changed = asyncio.Event()
         proxy.set_router(self._routes)
-        # This frees the addresses of Services that were deleted while the agent was down.
-        for key in assignments:
-            proxy.reroute(key)
+        # The Services that had addresses before the agent's restart, until the leader has listed all.
+        self._inherited = list(assignments)
+        self._free_inherited()
+
+    @property
+    def is_provisional(self) -> bool:
+        """Whether the Services are those from the disk, which may lack some that running pods use."""
+        return self._catalog.offline
+
+    def _free_inherited(self) -> None:
+        """Frees the addresses of the Services that were deleted while the agent was down."""
+        if self._inherited and not self.is_provisional:
+            self.names_changed.set()
+            while self._inherited:
+                self._proxy.reroute(self._inherited.pop())
 
     def set_nodes(self, nodes: Collection[wire.NodeNetwork]) -> None:
         """Applies the pod CIDRs and zones of all nodes. The caller must then `sync` the proxy."""
@@ -177,6 +189,7 @@ class LoopbackServices:
 
     def _routes(self, key: ServiceKey) -> list[ProxyRoute]:
         """Returns a Service's routes for the proxy, and updates its plan, names and Events on the way."""
+        self._free_inherited()
         service = self._catalog.service(key)
         slices = self._catalog.slices(key)
         self._update_plan(key, service)

@@ -127,7 +127,7 @@ class KernelServices:
         self._drain_notifications: Callable[[], None] = lambda: None
         catalog.subscribe(self._mark_dirty)
         catalog.exposure.on_change.append(self._exposure_changed)
-        catalog.exposure.on_host_ports = self._host_ports_changed
+        catalog.exposure.on_host_ports.append(self._host_ports_changed)
 
     @property
     def is_current(self) -> bool:

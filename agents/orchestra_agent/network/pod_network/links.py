@@ -106,6 +106,8 @@ class PodLinks:
         # For the DNS server: the namespaces that each pod with Docker options searches, by its primary
         # address.
         self.docker_pods: dict[str, list[str]] = {}
+        # Called when a pod has got or released its addresses, after `docker_pods` has been updated.
+        self.on_address: Callable[[], None] = lambda: None
         # The MTU for new pods.
         self.mtu = 1500
         # The cluster's DNS domain.
@@ -306,6 +308,7 @@ class PodLinks:
     def release(self, uid: str) -> None:
         """Frees the addresses and hostPorts of a pod that has ended. The kernel deletes the pod's link."""
         self.pool.release(uid, time.monotonic())
+        self.on_address()
         self.policies.remove_pod(uid)
         self.remove_port_guard(uid)
         self._linked.pop(uid, None)

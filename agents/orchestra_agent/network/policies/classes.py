@@ -17,7 +17,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 from itertools import count
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra_agent.network.policies import table
 from orchestra_agent.network.policies.catalog import ANY_PEER, Peer
@@ -30,6 +30,30 @@ OVERLAPS_MAX: Final = 2_000_000
 AddressClass = frozenset[Peer]
 # (IP version, first address, the address after the last one), with addresses as integers.
 _Span = tuple[int, int, int]
+
+
+class ClassIndex(NamedTuple):
+    """The fields of `AddressClasses` that lead from an address to its classes."""
+
+    numbers: dict[AddressClass, int]
+    members: dict[str, AddressClass]
+    pieces: list[tuple[int, int, int, int]]
+
+    def numbers_of(self, address: str) -> list[int]:
+        """Returns the numbers of an address's classes, as the kernel would find them."""
+        numbers = [table.ANY_CLASS]
+        ip = ip_address(address)
+        if number := self.numbers.get(self.members.get(address, frozenset())):
+            numbers.append(number)
+        if position := bisect_right(self.pieces, (ip.version, int(ip), inf)):
+            version, _, end, number = self.pieces[position - 1]
+            if version == ip.version and int(ip) < end:
+                numbers.append(number)
+        return numbers
+
+    def copy(self) -> "ClassIndex":
+        # The list of pieces is replaced, never changed.
+        return ClassIndex(self.numbers.copy(), self.members.copy(), self.pieces)
 
 
 class AddressClasses:
@@ -58,19 +82,10 @@ class AddressClasses:
         self._created: dict[AddressClass, int] = {}
         self._released: set[AddressClass] = set()
 
-    def numbers_of(self, address: str) -> list[int]:
-        """Returns the numbers of an address's classes, as the kernel would find them."""
-        numbers = [table.ANY_CLASS]
-        ip = ip_address(address)
-        # Read once, because `set_ranges` may replace the list meanwhile, in another thread.
-        pieces = self._sorted
-        if number := self.numbers.get(self._members.get(address, frozenset())):
-            numbers.append(number)
-        if index := bisect_right(pieces, (ip.version, int(ip), inf)):
-            version, _, end, number = pieces[index - 1]
-            if version == ip.version and int(ip) < end:
-                numbers.append(number)
-        return numbers
+    @property
+    def index(self) -> ClassIndex:
+        """It refers to this object's dictionaries, which another thread may be changing."""
+        return ClassIndex(self.numbers, self._members, self._sorted)
 
     def set_members(self, groups_by_address: Mapping[str, AddressClass]) -> Iterator[SetChange]:
         """Sets the groups of some addresses, and yields the changes of the table's maps.

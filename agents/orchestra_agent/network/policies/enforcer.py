@@ -30,8 +30,11 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.policies import flows, installer
 from orchestra_agent.network.policies.catalog import INGRESS, PodPolicies, PolicyCatalog
+from orchestra_agent.network.policies.classes import ClassIndex
 from orchestra_agent.network.policies.drops import DropAggregator
 from orchestra_agent.network.policies.installer import TableInstaller
+from orchestra_agent.network.policies.model import Verdicts
+from orchestra_agent.network.policies.profiles import Row
 from orchestra_agent.network.policies.selected_pods import PodPolicyEntry, SelectedPods
 from orchestra_agent.network.policies.sets import SetsConnection
 from orchestra_agent.network.policies.table import MAIN_CHAIN
@@ -83,6 +86,8 @@ class Enforcer(Actor):
         self._record = record
         self._changed = changed
         self._unprotected = unprotected
+        # Called when the result of `verdicts` may have changed.
+        self.on_sync: Callable[[], None] = lambda: None
         self._catalog = PolicyCatalog()
         self.pods = SelectedPods(self._catalog)
         # Why the last transaction failed; "" if it succeeded.
@@ -215,11 +220,14 @@ class Enforcer(Actor):
         is_missing = self._failures >= _FAILURES_MAX and self._in_force.get(uid) != entry.policies
         return entry.number == 0 or is_missing
 
-    def admits(self, number: int, client: str, protocol: int, port: int) -> bool:
-        """Whether the policies of the pod with this number allow a connection from a client."""
+    def verdicts(self) -> Verdicts:
+        """Returns a copy of what is in force. Without a table, selected pods accept nothing."""
         if self._installer is not None:
-            return self._installer.model.allows(number, INGRESS, client, protocol, port)
-        return all(entry.number != number for entry, _ in self.pods.all_selected())
+            rows, classes = self._installer.model.verdicts
+            return Verdicts(rows, classes.copy())
+        closed: Row = {}
+        numbers = (entry.number for entry, _ in self.pods.all_selected())
+        return Verdicts({(each, INGRESS): closed for each in numbers if each}, ClassIndex({}, {}, []))
 
     # -- the table ---------------------------------------------------------------------------------
 
@@ -234,6 +242,7 @@ class Enforcer(Actor):
                 if not self.error:
                     self._in_force = wanted
             self._warn_of_refused_pods()
+            self.on_sync()
         if self.error:
             self._wake.set()
         if self.error != before:

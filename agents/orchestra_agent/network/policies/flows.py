@@ -72,9 +72,9 @@ class FlowChecker:
         if client == server:
             return True
         # An address that is no pod of this node gets the number 0, for which the model allows everything.
-        if not self._model.allows(self._pod_numbers.get(client, 0), EGRESS, server, protocol, port):
+        if not self._model.verdicts.allows(self._pod_numbers.get(client, 0), EGRESS, server, protocol, port):
             return False
-        if self._model.allows(self._pod_numbers.get(server, 0), INGRESS, client, protocol, port):
+        if self._model.verdicts.allows(self._pod_numbers.get(server, 0), INGRESS, client, protocol, port):
             return True
         return self._is_host_namespace(client) or self._is_node(client)
 

@@ -12,14 +12,12 @@ from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.addressing.ipam import pod_number_of
-from orchestra_agent.network.addressing.layout import RELAYED_MARK, NetworkLayout
-from orchestra_agent.network.services.endpoints import Address
-from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS, parse_ip
-from orchestra_agent.node.address import is_assigned
+from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 if TYPE_CHECKING:
     from orchestra_agent.network.policies.enforcer import Enforcer
+    from orchestra_agent.network.policies.screen import PolicyScreen
 
 
 class PolicyGate:
@@ -32,6 +30,8 @@ class PolicyGate:
         self.save: Callable[[Callable[[], bytes]], None] = lambda _: None
         self.record: Callable[[core.Pod, RecordEvent], None] = lambda _pod, _event: None
         self.changed: Callable[[], None] = lambda: None
+        # Called when the result of `screen` may have changed.
+        self.screen_changed: Callable[[], None] = lambda: None
         # Called with the uid of a pod that `is_unprotected`.
         self.unprotected: Callable[[str], Awaitable[None]] = lambda _: asyncio.sleep(0)
         # Each pod by uid, with its primary IP address, which is None until it is known. Pods that ask for
@@ -69,6 +69,8 @@ class PolicyGate:
         if self.enforcer.actor is not None and layout != before:
             self._set_all(self.enforcer.actor)
             await self.enforcer.actor.use(layout)
+        if layout != before:
+            self.screen_changed()
 
     def start_list(self) -> None:
         """Prepares for the snapshot with which a new session begins."""
@@ -132,25 +134,14 @@ class PolicyGate:
         """Whether policies select a pod, and the node cannot put them into force."""
         return self.enforcer.actor is not None and self.enforcer.actor.is_unprotected(uid)
 
-    def screen(self, client: str, endpoint: Address, protocol: str) -> int | None:
-        """Applies the policies to a client of the userspace proxy, whose connections count as the node's.
+    def screen(self) -> "PolicyScreen | None":
+        """Returns the policies in force for the userspace proxy, or None without a pod network."""
+        if self._layout is None:
+            return None
+        from orchestra_agent.network.policies.screen import PolicyScreen
 
-        Returns None to refuse the client, and otherwise the packet mark for the proxy's connection, or 0.
-        """
-        layout = self._layout
-        ip = parse_ip(endpoint.host)
-        if layout is None or ip is None or not any(ip in each.cluster_cidr for each in layout.families):
-            return 0
-        if client.startswith("127.") or is_assigned(client):
-            return 0
-        number = pod_number_of(layout, endpoint.host)
-        if not number:
-            # The nodes of a local cluster share a network namespace, so each takes the others for itself.
-            return RELAYED_MARK if layout.address.is_loopback else 0
         enforcer = self.enforcer.actor
-        if enforcer is None or enforcer.admits(number, client, PROTOCOL_NUMBERS[protocol], endpoint.port):
-            return 0
-        return None
+        return PolicyScreen(self._layout, None if enforcer is None else enforcer.verdicts())
 
     def selects_differently(self, one: core.Pod, other: core.Pod) -> bool:
         """Whether different policies may apply to two pods."""
@@ -184,6 +175,7 @@ class PolicyGate:
 
         async def create() -> Enforcer:
             enforcer = Enforcer(self._inherited, self.save, self.record, self.changed, self.unprotected)
+            enforcer.on_sync = self.screen_changed
             await enforcer.use(self._layout)
             self._set_all(enforcer)
             return enforcer

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.policies import table
 from orchestra_agent.network.policies.catalog import ALL_TRAFFIC, DIRECTIONS, PodPolicies, Ports
-from orchestra_agent.network.policies.classes import AddressClass, AddressClasses
+from orchestra_agent.network.policies.classes import AddressClass, AddressClasses, ClassIndex
 from orchestra_agent.network.policies.profiles import AccessProfile, Row
 from orchestra_agent.network.policies.table import NOTHING, VALUE, Element, SetChange
 
@@ -47,6 +47,24 @@ class DesiredTableState(NamedTuple):
     version: int
 
 
+class Verdicts(NamedTuple):
+    """What a table allows."""
+
+    rows: Mapping[_PodDirection, Row]
+    classes: ClassIndex
+
+    def allows(self, pod: int, direction: str, address: str, protocol: int, port: int) -> bool:
+        """Returns the verdict that the kernel gives on a new connection of a pod, in one direction."""
+        if (row := self.rows.get((pod, direction))) is None:
+            return True
+        port_sets = [row[number] for number in self.classes.numbers_of(address) if number in row]
+        return ALL_TRAFFIC in port_sets or any(
+            protocol == allowed_protocol and first <= port <= last
+            for ports in port_sets
+            for allowed_protocol, first, last in ports
+        )
+
+
 class PolicyTableModel:
     """The content of one table. After a failed transaction it is wrong, so replace both model and table."""
 
@@ -73,16 +91,9 @@ class PolicyTableModel:
         """Whether any pod is isolated."""
         return bool(self._rows)
 
-    def allows(self, pod: int, direction: str, address: str, protocol: int, port: int) -> bool:
-        """Returns the verdict that the kernel gives on a new connection of a pod, in one direction."""
-        if (row := self._rows.get((pod, direction))) is None:
-            return True
-        port_sets = [row[number] for number in self._classes.numbers_of(address) if number in row]
-        return ALL_TRAFFIC in port_sets or any(
-            protocol == allowed_protocol and first <= port <= last
-            for ports in port_sets
-            for allowed_protocol, first, last in ports
-        )
+    @property
+    def verdicts(self) -> Verdicts:
+        return Verdicts(self._rows, self._classes.index)
 
     def update(self, desired: DesiredTableState) -> list[SetChange]:
         """Returns the changes that bring the table to `desired`.

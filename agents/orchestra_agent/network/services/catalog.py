@@ -4,7 +4,7 @@ The agent also saves the Services to disk, so that they keep working when the ag
 reachable.
 """
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
@@ -18,6 +18,11 @@ from orchestra_agent.network.services.serialization import decode_services, enco
 ServiceKey = tuple[str, str]
 SliceKey = tuple[str, str]
 _Slices = Collection[discovery.EndpointSlice]
+
+
+class EncodedService(NamedTuple):
+    service: bytes
+    slices: list[bytes]
 
 
 class LocalComposePod(NamedTuple):
@@ -69,6 +74,19 @@ class ComposePods:
             self.is_synced = True
         if updates or orders.synced:
             self._notify()
+
+    def update(
+        self,
+        changed: Mapping[str, wire.ComposePod],
+        removed: Collection[str],
+        local: Mapping[str, LocalComposePod],
+    ) -> None:
+        """Follows the agent's list, in netd. `local` is complete."""
+        self.received.update(changed)
+        for uid in removed:
+            del self.received[uid]
+        self.local = dict(local)
+        self._notify()
 
     def add_local(self, pod: LocalComposePod) -> None:
         self.local[pod.summary.addresses[0]] = pod
@@ -213,6 +231,26 @@ class ServiceCatalog:
                 self.notify(key)
         for key in [key for key in self._service_of_slice if key not in slices]:
             self.remove_slice(*key)
+
+    def encoded(self, key: ServiceKey) -> EncodedService | None:
+        """Returns a Service with its slices as this node should use them, or None if there is none."""
+        service = self.service(key)
+        if service is None:
+            return None
+        if self.correct_slices is None:
+            slices = list(self._slices.get(key, {}).values())
+        else:
+            slices = [each.SerializeToString() for each in self.slices(key)]
+        return EncodedService(service.SerializeToString(), slices)
+
+    def set_encoded(self, key: ServiceKey, encoded: EncodedService | None) -> None:
+        """Applies a result of `encoded` to netd's catalog, which is changed in no other way."""
+        if encoded is None:
+            self._slices.pop(key, None)
+            self.remove_service(*key)
+        else:
+            self._slices[key] = {str(number): each for number, each in enumerate(encoded.slices)}
+            self.set_service(core.Service.FromString(encoded.service))
 
     def dump(self) -> bytes:
         """Encodes the Services and their slices, so that the agent can `load` them after a restart."""

@@ -66,6 +66,8 @@ class ProxyRoute:
     # False if the proxy has stopped listening, because a hostNetwork pod needs the same port number. Clients
     # that connected earlier, and are waiting for a pod to start, are still forwarded to `addresses`.
     listens: bool = True
+    # Whether the port is the Service's own port number, which has its own default exposure.
+    is_published: bool = False
 
 
 def is_served_by_other_proxy(service: core.Service) -> bool:

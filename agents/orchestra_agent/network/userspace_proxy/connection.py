@@ -15,7 +15,7 @@ from orchestra.aio.waiting import spawn
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.kernel.sockets import connect
 from orchestra_agent.network.services.endpoints import Address, ProxyRoute
-from orchestra_agent.network.userspace_proxy.balancer import PortBalancer, Screen
+from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.unhealthy import UNREACHABLE, UnhealthyEndpoints
 
 # How long a client waits for an endpoint to appear, or to recover after all have failed.
@@ -152,7 +152,10 @@ class ConnectionRegistry(Protocol):
 
     # The endpoints that have failed to accept a connection. The balancer chooses them last.
     unhealthy: UnhealthyEndpoints
-    screen: Screen
+
+    def screen(self, client: str, endpoint: Address, protocol: str) -> int | None:
+        """Applies NetworkPolicies, as a `Screen` does."""
+        ...
 
     def is_forbidden(self, route: ProxyRoute, client: str) -> bool:
         """Whether the client with this IP address may not use a route."""

@@ -85,6 +85,7 @@ class DatagramPort:
     ) -> None:
         self._screen = screen
         self._is_forbidden = is_forbidden
+        bound.setblocking(False)
         self.socket = bound
         self.flows = flows
         self.clients: dict[_SocketAddress, _Flow] = {}
@@ -134,12 +135,16 @@ class DatagramPort:
         mark = self._screen(client[0], endpoint, "UDP")
         return None if mark is None else _Flow(self, client, balancer, endpoint, mark)
 
+    def stop_reading(self) -> None:
+        """Leaves new datagrams to another process that has the socket. Replies still pass."""
+        asyncio.get_running_loop().remove_reader(self.socket.fileno())
+
     def close(self) -> None:
         """Closes the socket and its flows."""
         for flow in list(self.clients.values()):
             flow.close()
         if self.socket.fileno() >= 0:
-            asyncio.get_running_loop().remove_reader(self.socket.fileno())
+            self.stop_reading()
             self.socket.close()
 
 

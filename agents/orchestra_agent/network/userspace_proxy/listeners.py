@@ -3,52 +3,79 @@
 import asyncio
 import errno
 import math
+import os
 import random
 import socket
 from collections.abc import Callable, Collection
 from functools import partial
+from typing import Protocol
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import spawn_restarting
 from orchestra.base.log import get_logger
 from orchestra_agent.network.kernel.netstat import program_on_port
-from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.services.endpoints import ProxyPort
 from orchestra_agent.network.services.port_events import REPORT_AGAIN_S
-from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort
 from orchestra_agent.runtime.listening_sockets import BACKLOG, OwnSockets, SocketProvider
 
 log = get_logger("agent.proxy")
 
 
-class NodePortListeners:
-    """The listening sockets of the proxy.
+class SocketServing(Protocol):
+    async def serve(self, place: ProxyPort, sock: socket.socket) -> None:
+        """Takes over a listening TCP socket or a bound UDP socket."""
 
-    `address` is the node's address. `accept` creates the protocol for a TCP connection, and `receive` creates
-    the object that serves the socket of a UDP port. `on_port(port, error)` is called when binding a port
-    fails, at most once in REPORT_AGAIN_S seconds. When a retry succeeds, it is called with the error "".
+    async def stop_serving(self, places: Collection[ProxyPort]) -> None:
+        """Closes the sockets of these places. Open TCP connections are left alone."""
+
+
+class StreamServers:
+    """Serves TCP sockets in this process. `accept` creates the protocol for a connection."""
+
+    def __init__(self, accept: Callable[[ProxyPort], asyncio.Protocol]) -> None:
+        self._accept = accept
+        self._servers: dict[ProxyPort, asyncio.Server] = {}
+
+    async def serve(self, place: ProxyPort, sock: socket.socket) -> None:
+        accept = partial(self._accept, place)
+        self._servers[place] = await asyncio.get_running_loop().create_server(
+            accept, sock=sock, backlog=BACKLOG
+        )
+
+    async def stop_serving(self, places: Collection[ProxyPort]) -> None:
+        for place in self._servers.keys() & places:
+            self._servers.pop(place).close()
+
+    async def close(self) -> None:
+        await self.stop_serving(list(self._servers))
+
+
+class NodePortListeners:
+    """Opens sockets, and passes them to `server`.
+
+    `address` is the node's address. `on_port(port, error)` is called when binding a port fails, at most once
+    in REPORT_AGAIN_S seconds. When a retry succeeds, it is called with the error "".
     """
 
     def __init__(
         self,
         address: str,
-        accept: Callable[[ProxyPort], asyncio.Protocol],
+        server: SocketServing,
         on_port: Callable[[ProxyPort, str], None],
         rng: random.Random,
-        receive: Callable[[ProxyPort, socket.socket], DatagramPort] | None = None,
     ) -> None:
         self._address = address
-        self._accept = accept
-        self._receive = receive
+        self._server = server
         self._on_port = on_port
-        # Provides the TCP sockets. The default, `OwnSockets`, opens them in this process. The agent instead
-        # gets them from the spawner, so that they stay open while the agent restarts.
         self.sockets: SocketProvider = OwnSockets()
         self._wanted: set[ProxyPort] = set()
         # The open ports. After an update, a wanted port is missing only if binding it has failed.
-        self._servers: dict[ProxyPort, asyncio.Server | DatagramPort] = {}
-        # The (host, port) pairs that the provider was last told to keep open; None before the first update.
-        self._provider_addresses: list[tuple[str, int]] | None = None
+        self._open: set[ProxyPort] = set()
+        # Whether `_wanted` may lack ports that the provider has opened for an earlier agent, and that are
+        # still in use.
+        self._is_provisional = False
+        # The sockets that the provider was last told to keep open; None before the first time.
+        self._provider_addresses: list[tuple[str, int, str]] | None = None
         # The ports that could not be bound, each with the event loop time at which that was last reported.
         self._reported: dict[ProxyPort, float] = {}
         self._backoff = Backoff(200, 10_000, rng=rng)
@@ -61,14 +88,15 @@ class NodePortListeners:
     @property
     def ports(self) -> list[int]:
         """The ports that are listened on."""
-        return sorted(proxy_port.port for proxy_port in self._servers)
+        return sorted(proxy_port.port for proxy_port in self._open)
 
     def is_listening(self, proxy_port: ProxyPort) -> bool:
         """Whether a port is open."""
-        return proxy_port in self._servers
+        return proxy_port in self._open
 
-    async def listen(self, ports: Collection[ProxyPort]) -> None:
+    async def listen(self, ports: Collection[ProxyPort], *, is_provisional: bool = False) -> None:
         """Listens on these ports and no others."""
+        self._is_provisional = is_provisional
         self._wanted = set(ports)
         await self._listen()
 
@@ -78,8 +106,7 @@ class NodePortListeners:
             if address == self._address:
                 return
             self._address = address
-            for proxy_port in [proxy_port for proxy_port in self._servers if not proxy_port.host]:
-                self._servers.pop(proxy_port).close()
+            await self._close({proxy_port for proxy_port in self._open if not proxy_port.host})
             if self._wanted:
                 await self._update()
 
@@ -87,22 +114,25 @@ class NodePortListeners:
         async with self._updating:
             await self._update()
 
+    async def _close(self, ports: set[ProxyPort]) -> None:
+        if ports:
+            self._open -= ports
+            self._is_provisional = False
+            await self._server.stop_serving(ports)
+
     async def _update(self) -> None:
-        for port in set(self._servers) - self._wanted:
-            self._servers.pop(port).close()
+        await self._close(self._open - self._wanted)
         self._reported = {port: at for port, at in self._reported.items() if port in self._wanted}
-        tcp_addresses = sorted(
-            (host or self._address, port) for port, protocol, host in self._wanted if protocol == "TCP"
-        )
-        if tcp_addresses != self._provider_addresses:
-            # The provider closes every socket that is not in this list, even one that it has opened for an
-            # earlier agent process.
-            await self.sockets.close_others(tcp_addresses)
-            self._provider_addresses = tcp_addresses
+        addresses = sorted((host or self._address, port, protocol) for port, protocol, host in self._wanted)
+        if addresses != self._provider_addresses and not self._is_provisional:
+            await self.sockets.close_others(addresses)
+            self._provider_addresses = addresses
         failed = False
-        for port in sorted(self._wanted - set(self._servers)):
+        for port in sorted(self._wanted - self._open):
             try:
-                self._servers[port] = await self._open(port)
+                sock = await self.sockets.listen(port.host or self._address, port.port, port.protocol)
+                await self._server.serve(port, sock)
+                self._open.add(port)
             except OSError as error:
                 failed = True
                 await self._report(port, error)
@@ -115,14 +145,6 @@ class NodePortListeners:
         elif not failed:
             self._backoff.reset()
 
-    async def _open(self, proxy_port: ProxyPort) -> "asyncio.Server | DatagramPort":
-        host = proxy_port.host or self._address
-        if proxy_port.protocol == "UDP" and self._receive is not None:
-            return self._receive(proxy_port, datagram_socket(host, proxy_port.port))
-        listening = await self.sockets.listen(host, proxy_port.port)
-        accept = partial(self._accept, proxy_port)
-        return await asyncio.get_running_loop().create_server(accept, sock=listening, backlog=BACKLOG)
-
     def _listen_again(self) -> None:
         self._retry = None
         self._retry_task = spawn_restarting(self._listen, "proxy listeners")
@@ -133,27 +155,17 @@ class NodePortListeners:
             return
         self._reported[proxy_port] = now
         host = proxy_port.host or self._address
-        why = error.strerror or str(error)
+        why = os.strerror(error.errno) if error.errno else str(error)
         if error.errno == errno.EADDRINUSE:
             program = await asyncio.to_thread(program_on_port, host, proxy_port.port, proxy_port.protocol)
             why = f"{program or 'another program'} listens there"
         log.warning("cannot listen on a node port", address=host, port=proxy_port.port, why=why)
         self._on_port(proxy_port, why)
 
-    def stop_accepting(self) -> None:
-        """Stops accepting connections. The caller must still call `close`."""
-        for server in self._servers.values():
-            server.close()
-
-    async def close(self) -> None:
-        """Closes the listening sockets, and waits until every connection has ended."""
+    def close(self) -> None:
+        """Stops retrying. The sockets belong to the server."""
         self._closed = True
         if self._retry is not None:
             self._retry.cancel()
         if self._retry_task is not None:
             self._retry_task.cancel()
-        self.stop_accepting()
-        for server in self._servers.values():
-            if not isinstance(server, DatagramPort):
-                await server.wait_closed()
-        self._servers.clear()

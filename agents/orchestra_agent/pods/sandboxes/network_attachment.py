@@ -155,6 +155,7 @@ class NetworkAttachment:
             self._pod_network.docker_pods[self.addresses[0]] = namespaces
             if PROJECT_LABEL in self._pod.metadata.labels:
                 self._pod_network.join_compose_networks(self._pod, self.addresses, namespaces)
+        self._pod_network.on_address()
 
     async def _separate_compose_networks(self) -> None:
         if self._pod_network.separator is None:

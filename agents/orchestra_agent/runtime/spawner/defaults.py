@@ -19,6 +19,7 @@ _BY_OPERATION: dict[str, Mapping[str, object]] = {
     "execute": _EXECUTE,
     # An agent of 0.7.0 does not send these.
     "start": {"view": None, "log_surplus_s": -1.0},
+    "listen": {"protocol": "TCP"},
     "signal": {"grace_s": float("inf")},
 }
 

@@ -42,14 +42,16 @@ class Host:
         self.events: list[str] = []
         self.agents: dict[str, asyncio.Task[None]] = {}
 
-    def start(self, number: int) -> None:
+    def start(self, number: int) -> Announcer:
         announcer = Announcer(
             self.catalog,
             f"n{number}",
             lambda: f"127.0.0.{number}",
             lambda _, e: self.events.append(e.message),
+            node_tag=number,
         )
         self.agents[f"n{number}"] = asyncio.create_task(announcer.run())
+        return announcer
 
     async def stop(self, name: str) -> None:
         self.agents[name].cancel()
@@ -153,6 +155,26 @@ async def test_one_agent_of_a_machine_holds_while_the_loop_stands_still_and_says
         last = next(each for each in heard if each.sender != holder or not any(each.blocks.values()))
         assert last.sender == holder
     await host.event("node n2 announces")
+
+
+async def test_a_nodes_next_announcer_keeps_its_address(host: Host) -> None:
+    host.service(V4)
+    host.start(1).has_successor = True
+    await host.event(f"node n1 announces {V4}")
+    host.start(2)
+    host.agents["retired"] = host.agents["n1"]
+    host.events.clear()
+    host.start(1)
+    await host.event(f"node n1 announces {V4}")
+    with netns.entered(host.client):
+        wire = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(advertisements.ETHER_TYPE))
+    with wire:
+        wire.settimeout(30)
+        await host.stop("retired")
+        heard = [advertisements.decode_advertisement(wire.recv(1500)) for _ in range(8)]
+    assert len({each.sender for each in heard}) == 1
+    assert all(any(each.blocks.values()) for each in heard)
+    assert not any("n2 announces" in each for each in host.events)
 
 
 async def test_the_address_and_the_health_check_follow_the_local_endpoint(host: Host) -> None:

@@ -11,7 +11,7 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra_agent.features.ingress.route_entries import RouteEntries
 from orchestra_agent.features.vpn.route_guard import RouteGuard, RoutePolicy
-from orchestra_agent.network.dns.proxy_link import ProxyLink, RouteName, ServedByProxy
+from orchestra_agent.network.dns.proxy_link import ProxyLink, ServedByProxy
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from tests.unit.features.vpn.test_route_access import GATEWAY, host, rule
 
@@ -127,6 +127,6 @@ def test_other_names_and_other_clients_get_the_usual_answer():
     gateway.add(host=host("vault.lan", rule("vault", "vault")))
     assert gateway.addresses("other.lan")
     assert gateway.addresses("vault.lan") == []
-    assert gateway.link.resolve("shop.lan", "10.244.0.5") == RouteName()
+    assert gateway.link.resolve("shop.lan", "10.244.0.5") is None
     for name in ("vpn.lan", "home.lan", "example.org"):
         assert gateway.link.resolve(name, CLIENT) is None

@@ -75,6 +75,11 @@ def mark_spawner(node_tag: int) -> None:
     resource.setrlimit(RLIMIT_LOCKS, (_node_hash(node_tag), hard))
 
 
+def mark_netd(node_tag: int) -> None:
+    """Identifies this process as a netd of the node, with the mark of the next node tag's spawner."""
+    mark_spawner(node_tag + 1)
+
+
 def tag_as_relay(is_relay: bool) -> None:
     """Makes an API server on this machine require credentials from this process, or undoes that.
 
@@ -96,9 +101,14 @@ def spawners(node_tag: int) -> list[int]:
         if name.isdigit():
             pid = int(name)
             soft, hard = _limits(pid)
-            if soft == node_hash and hard != node_hash and _is_alive(pid):
+            if soft == node_hash and hard != node_hash and is_alive(pid):
                 pids.append(pid)
     return pids
+
+
+def netds(node_tag: int) -> list[int]:
+    """Returns the pids of the node's netd processes, including retired ones."""
+    return spawners(node_tag + 1)
 
 
 def _limits(pid: int) -> tuple[int, int]:
@@ -120,7 +130,7 @@ def _limits(pid: int) -> tuple[int, int]:
     return -1, -1
 
 
-def _is_alive(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Whether a process exists and is no zombie."""
     try:
         with open(f"/proc/{pid}/stat", "rb") as stat:
@@ -136,7 +146,7 @@ def tagged_processes() -> Iterator[tuple[int, int]]:
         if name.isdigit():
             pid = int(name)
             tag_hash = hash_from(*_limits(pid))
-            if tag_hash and _is_alive(pid):
+            if tag_hash and is_alive(pid):
                 yield pid, tag_hash
 
 
@@ -155,7 +165,7 @@ def leftovers(node_tag: int) -> list[int]:
 def kill(pid: int, tag: int, signal_number: int = signal.SIGKILL) -> None:
     """Signals a process after checking that its pid has not been reused.
 
-    `tag` is a container's tag, or a node tag, which matches all of the node's containers and its spawner.
+    `tag` is a container's tag, or a node tag, which matches the node's containers, spawner and netd.
     """
     try:
         fd = syscalls.pidfd_open(pid)
@@ -164,8 +174,8 @@ def kill(pid: int, tag: int, signal_number: int = signal.SIGKILL) -> None:
     try:
         soft, hard = _limits(pid)
         tag_hash = hash_from(soft, hard)
-        # For a node tag, look for the node hash in a container's hash, and in the spawner's soft limit.
-        if tag_hash == hash_of(tag) or _node_hash(tag) in (tag_hash >> COUNTER_BITS, soft):
+        is_of_node = tag_hash >> COUNTER_BITS == _node_hash(tag)
+        if tag_hash == hash_of(tag) or is_of_node or soft in (_node_hash(tag), _node_hash(tag + 1)):
             syscalls.pidfd_send_signal(fd, signal_number)
     except OSError:
         pass

@@ -303,28 +303,30 @@ class PodSocketRequest(TypedDict):
 
 
 class DnsRequest(TypedDict):
-    """`dns` asks for the UDP socket and the TCP socket of the node's DNS server, which runs in the agent.
+    """`dns` asks for the UDP socket and the TCP socket of the node's DNS server.
 
-    The spawner keeps them open, so that queries wait in them while the agent restarts.
+    The spawner cannot bind in a rootless pod network. So that agent sends two sockets along, which the
+    spawner uses unless it has some already.
     """
 
-    # The IP address to bind.
+    # The IP address to bind. With sockets, it is any name for their address and network namespace.
     host: str
 
 
 class ListenRequest(TypedDict):
-    """`listen` asks for the listening socket of a Service's nodePort that the agent proxies itself."""
+    """`listen` asks for a socket of the userspace proxy."""
 
     # The address to bind.
     host: str
     port: int
+    protocol: str
 
 
 class KeepListeningRequest(TypedDict):
     """`keep_listening` closes all sockets that were opened by `listen`, except those in `places`."""
 
-    # The host and the port of each socket that stays open.
-    places: Sequence[tuple[str, int]]
+    # The host, port and protocol of each socket that stays open. An agent of 0.7.0 leaves out the protocol.
+    places: Sequence[tuple[str, int, str]]
 
 
 class ListRequest(TypedDict):

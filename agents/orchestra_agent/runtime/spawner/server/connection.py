@@ -7,6 +7,7 @@ descriptors.
 from __future__ import annotations
 
 import json
+import os
 import socket
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -25,6 +26,7 @@ _FRAME_MAX = 8 << 20
 _UNSENT_MAX = 16 << 20
 # The size of one read. For a larger buffer, malloc would map and unmap memory each time.
 _READ_BYTES = 1 << 16
+_RECEIVED_FDS_MAX = 2
 # The pause after accept() has failed, which avoids a busy loop.
 _ACCEPT_PAUSE_S = 0.005
 
@@ -48,6 +50,8 @@ class AgentConnection:
         self._unsent = bytearray()
         # Descriptors to send: (offset of their frame in _unsent, the descriptors).
         self._unsent_fds: list[tuple[int, list[int]]] = []
+        # The descriptors that the agent has sent. Only `dns` has any, and the agent awaits its reply.
+        self.received_fds: list[int] = []
         # Whether the agent is gone, has sent a malformed or too large frame, or has stopped reading.
         self.broken = False
         # Whether AgentLink has asked epoll to report when the socket is writable (EPOLLOUT).
@@ -65,7 +69,10 @@ class AgentConnection:
         """Yields every complete request that has arrived. Also sends what could not be sent before."""
         self._flush()
         try:
-            data = self._agent.recv(_READ_BYTES)
+            data, fds, _, _ = socket.recv_fds(self._agent, _READ_BYTES, _RECEIVED_FDS_MAX)
+            for fd in fds:
+                os.set_inheritable(fd, False)
+            self.received_fds += fds
         except BlockingIOError:
             return
         except OSError:
@@ -120,8 +127,10 @@ class AgentConnection:
             self.broken = True
 
     def close(self) -> None:
-        """Closes the socket, and descriptors that were not sent."""
+        """Closes the socket, and descriptors that were not sent or taken."""
         self._agent.close()
+        close_all(self.received_fds)
+        self.received_fds = []
         for _, fds in self._unsent_fds:
             close_all(fds)
         self._unsent_fds.clear()
@@ -162,6 +171,13 @@ class AgentLink:
     def descriptors(self) -> set[int]:
         """Returns a set with the connection's file descriptor, or an empty set if no agent is connected."""
         return set() if self._connection is None else {self._connection.fileno()}
+
+    def take_descriptors(self) -> list[int]:
+        """Returns the descriptors that came with the current request. The caller closes them."""
+        if self._connection is None:
+            return []
+        fds, self._connection.received_fds = self._connection.received_fds, []
+        return fds
 
     def send_reply(self, request_id: int | None, reply: replies.Reply) -> None:
         """Sends a reply if an agent is connected. Its file descriptors are closed in any case."""

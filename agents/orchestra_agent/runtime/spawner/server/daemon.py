@@ -99,8 +99,7 @@ class Spawner(state.Serializable):
         self._watchdog = LeaseWatchdog()
         self._death_notice = DeathNotice()
         self._got_sigterm = False
-        # By address, the file descriptors of the listening sockets of NodePort Services and of the agent's
-        # DNS server. The NodePort sockets are closed once no agent has been connected for `HOLD_S` seconds.
+        # By address, the file descriptors of the sockets of the userspace proxy and of the DNS server.
         self._node_port_sockets: dict[str, int] = {}
         self._dns_sockets: dict[str, list[int]] = {}
         self._pod_sockets: dict[str, int] = {}
@@ -157,11 +156,8 @@ class Spawner(state.Serializable):
         """Returns the seconds until the next deadline, or None if there is none."""
         now = time.monotonic()
         timeouts = [*self._supervisor.timeouts(), *self._standby.timeouts()]
-        if not self._agent.is_connected:
-            if self._current_linger_s() >= 0:
-                timeouts.append(self._agent.disconnected_at + self._current_linger_s() - now)
-            if self._node_port_sockets:
-                timeouts.append(self._agent.disconnected_at + node_port_sockets.HOLD_S - now)
+        if not self._agent.is_connected and self._current_linger_s() >= 0:
+            timeouts.append(self._agent.disconnected_at + self._current_linger_s() - now)
         if self._death_notice.due:
             timeouts.append(self._death_notice.due - now)
         timeouts += lease.timeouts(self._leased_sandboxes())
@@ -191,8 +187,6 @@ class Spawner(state.Serializable):
         if self._agent.is_connected:
             return
         disconnected_s = now - self._agent.disconnected_at
-        if self._node_port_sockets and disconnected_s >= node_port_sockets.HOLD_S:
-            node_port_sockets.close_others(self._node_port_sockets, names=())
         if 0 <= self._current_linger_s() <= disconnected_s or (
             self._got_sigterm and self._supervisor.all_ended
         ):
@@ -282,7 +276,8 @@ class Spawner(state.Serializable):
         return {"ok": True, "given": [sandbox.rootfs.open_file(request["path"])]}
 
     def _do_dns(self, request: requests.DnsRequest) -> replies.Reply:
-        return {"ok": True, "given": dns_sockets.bind(self._dns_sockets, request["host"])}
+        offered = self._agent.take_descriptors()
+        return {"ok": True, "given": dns_sockets.get(self._dns_sockets, request["host"], offered)}
 
     def _do_pod_socket(self, request: requests.PodSocketRequest) -> replies.Reply:
         pod = self._sandboxes[request["pod"]].pod
@@ -421,12 +416,12 @@ class Spawner(state.Serializable):
         return {"ok": True}
 
     def _do_listen(self, request: requests.ListenRequest) -> replies.Reply:
-        fd = node_port_sockets.listen(self._node_port_sockets, request["host"], request["port"])
-        return {"ok": True, "given": [fd]}
+        place = request["host"], request["port"], request["protocol"]
+        return {"ok": True, "given": [node_port_sockets.listen(self._node_port_sockets, *place)]}
 
     def _do_keep_listening(self, request: requests.KeepListeningRequest) -> replies.Reply:
         """Closes all NodePort sockets except those whose addresses are in "places"."""
-        names = [node_port_sockets.name_of(host, port) for host, port in request["places"]]
+        names = [node_port_sockets.name_of(*place) for place in request["places"]]
         node_port_sockets.close_others(self._node_port_sockets, names)
         return {"ok": True}
 

@@ -1,10 +1,6 @@
-"""Keeps the listening sockets of NodePort Services open while the agent restarts.
+"""Keeps the sockets of the userspace proxy, so that each new netd gets those of its predecessor.
 
-Some node ports are not served by nftables rules, for example if Orchestra runs the node without a pod
-network. The agent then accepts and forwards the connections itself. The spawner holds these sockets, so
-clients that connect during a restart wait for the new agent instead of being refused.
-
-The parameter `sockets` maps "HOST PORT" to the spawner's file descriptor of the socket that listens there.
+The parameter `sockets` maps the result of `name_of` to the spawner's file descriptor of that socket.
 """
 
 from __future__ import annotations
@@ -16,32 +12,36 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-# The sockets are closed once no agent has been connected to the spawner for this many seconds. On a small
-# machine an agent starts in about ten seconds.
+# A spawner that has sockets but no pods waits this many seconds for a new agent. On a small machine an agent
+# starts in about ten seconds.
 HOLD_S = 20.0
-_BACKLOG = 1024
+BACKLOG = 1024
 
 
-def name_of(host: str, port: int) -> str:
+def name_of(host: str, port: int, protocol: str = "TCP") -> str:
     """Returns the key of a socket in `sockets`."""
-    return f"{host} {port}"
+    return f"{host} {port}" if protocol == "TCP" else f"{host} {port} {protocol}"
 
 
-def listen(sockets: dict[str, int], host: str, port: int) -> int:
+def bind(host: str, port: int, protocol: str, *, reuse_port: bool = False) -> int:
+    """Returns the descriptor of a new listening TCP socket, or bound UDP socket. Raises: OSError."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    # This rejects a host name, because resolving it would block.
+    socket.inet_pton(family, host)
+    if protocol == "TCP":
+        return socket.create_server(
+            (host, port), family=family, backlog=BACKLOG, reuse_port=reuse_port
+        ).detach()
+    with socket.socket(family, socket.SOCK_DGRAM) as udp:
+        udp.bind((host, port))
+        return udp.detach()
+
+
+def listen(sockets: dict[str, int], host: str, port: int, protocol: str) -> int:
     """Returns a new descriptor of the socket at this address, which is created if needed. Raises: OSError."""
-    name = name_of(host, port)
+    name = name_of(host, port, protocol)
     if name not in sockets:
-        listener = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
-        try:
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            if listener.family == socket.AF_INET6:
-                listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            listener.bind((host, port))
-            listener.listen(_BACKLOG)
-        except OSError:
-            listener.close()
-            raise
-        sockets[name] = listener.detach()
+        sockets[name] = bind(host, port, protocol)
     return os.dup(sockets[name])
 
 
@@ -50,8 +50,8 @@ def close_others(sockets: dict[str, int], names: Collection[str]) -> None:
     for name in [name for name in sockets if name not in names]:
         with socket.socket(fileno=sockets.pop(name)) as closed:
             try:
-                # close() alone would leave it listening while the agent has a copy of the descriptor.
+                # close() alone would leave it listening while another process has a copy of the descriptor.
                 closed.shutdown(socket.SHUT_RDWR)
             except OSError:
-                # The agent has shut it down already.
+                # It is a UDP socket, or has been shut down already.
                 continue

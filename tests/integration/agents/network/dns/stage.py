@@ -14,7 +14,6 @@ import dns.rcode
 import dns.rrset
 import uvloop
 
-from orchestra_agent.network.dns.proxy_link import ProxyLink
 from orchestra_agent.network.dns.server import DnsServer
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.tcp import framed, read_framed
@@ -102,10 +101,7 @@ class Stage(AsyncExitStack):
         self.use(FIRST)
         chosen = DnsServerSettings(lambda: self.now, own[0].getsockname()[1], **PATIENT | settings)
         self.docker_pods = {}
-        self.proxy_link = ProxyLink()
-        self.server = DnsServer(
-            self.catalog, NETWORK, self.resolv_conf, chosen, self.docker_pods, self.proxy_link
-        )
+        self.server = DnsServer(self.catalog, NETWORK, self.resolv_conf, chosen, self.docker_pods)
         await self.serve(*own)
         self.push_async_callback(self.stop)
 

@@ -51,8 +51,13 @@ async def test_records_pass_unchanged(stage, record):
 async def test_only_a_vpn_client_gets_the_proxys_address_for_a_route(stage, usual, expected):
     laptop = "127.0.9.7"
     route = RouteName((bytes([10, 94, 0, 1]),), is_private=True)
-    stage.proxy_link.resolve = lambda name, client: route if client == laptop else RouteName()
-    stage.proxy_link.leads_to_proxy = leads_to_proxy
+
+    async def addresses_of(name, client, ask):
+        return (
+            route.addresses if await leads_to_proxy(name, route, stage.catalog.exposure.clients, ask) else ()
+        )
+
+    stage.server.set_route_clients(frozenset([laptop]), addresses_of)
     stage.first.says(f"A {usual}")
     # All clients share the cache of replies, which the second round would fill.
     for _ in range(3):

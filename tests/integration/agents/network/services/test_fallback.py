@@ -17,17 +17,17 @@ from orchestra_agent.network.fallback.switch import Fallback
 from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, ProxyPort
 from orchestra_agent.network.userspace_proxy.datagrams import FLOWS_MAX
-from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.settings import AgentSettings
+from tests.integration.agents.network.services.local_proxy import LocalProxy
 from tests.waiting import until
 
 HOST = "127.0.0.5"
 
 
 class Node:
-    def __init__(self, stored: bytes = b"", *, idle: bool = False) -> None:
-        self.proxy = NodePortProxy("n1", HOST)
+    def __init__(self, stored: bytes = b"", *, idle: bool = False, create_gates=None) -> None:
+        self.proxy = LocalProxy(HOST, create_gates)
         self.events, self.dumps = [], []
         self.services = LoopbackServices(
             self.proxy, "n1", lambda _, event: self.events.append(event), self.dumps.append,
@@ -170,7 +170,7 @@ async def test_a_udp_client_stays_with_its_endpoint_until_that_goes(node: Node) 
                 senders.add(sender)
                 pod.sendto(got + b"!", sender)
                 assert await loop.sock_recv(client, 65_535) == data + b"!"
-            assert len(senders) == len(node.proxy.in_flight()[ProxyPort(port, "UDP")]) == 1
+            assert len(senders) == len(node.proxy.server.in_flight()[ProxyPort(port, "UDP")]) == 1
 
 
 async def test_udp_flows_are_bounded(node: Node) -> None:
@@ -181,11 +181,11 @@ async def test_udp_flows_are_bounded(node: Node) -> None:
             with datagram_socket(f"127.9.{number >> 8}.{number & 255}", 0) as client:
                 client.sendto(b"x", (host, port))
             await asyncio.get_running_loop().sock_recv(pod, 1)
-    assert sum(node.proxy.in_flight()[ProxyPort(port, "UDP", host)].values()) == FLOWS_MAX
+    assert sum(node.proxy.server.in_flight()[ProxyPort(port, "UDP", host)].values()) == FLOWS_MAX
 
 
 async def test_services_keep_their_places_when_the_fallback_is_turned_on_again(tmp_path) -> None:
-    proxy = NodePortProxy("n1", HOST)
+    proxy = LocalProxy(HOST)
     fallback = Fallback(AgentSettings("n1", [], tmp_path), proxy, list, print, lambda dump: None)
     ports = [{"port": free_port(), "protocol": "TCP"}]
     # Both Services prefer the same loopback address, so their order decides which one gets it.

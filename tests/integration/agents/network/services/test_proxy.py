@@ -20,8 +20,8 @@ from orchestra_agent.network.services.endpoints import (
 )
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.connection import ProxiedConnection, ProxySide
-from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.runtime.listening_sockets import OwnSockets
+from tests.integration.agents.network.services.local_proxy import LocalProxy
 from tests.waiting import DEADLINE_SECONDS, until
 
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
@@ -81,8 +81,8 @@ async def backends() -> AsyncIterator[Backends]:
 
 
 @pytest.fixture
-async def proxy() -> AsyncIterator[NodePortProxy]:
-    found = NodePortProxy("n1", HOST, random.Random(7))
+async def proxy() -> AsyncIterator[LocalProxy]:
+    found = LocalProxy(HOST)
     yield found
     await found.close()
 
@@ -96,9 +96,7 @@ async def ask(port: int, line: bytes = b"hi\n") -> str:
         writer.close()
 
 
-async def test_connections_are_spread_over_the_ready_endpoints(
-    proxy: NodePortProxy, backends: Backends
-) -> None:
+async def test_connections_are_spread_over_the_ready_endpoints(proxy: LocalProxy, backends: Backends) -> None:
     port = free_port()
     proxy.catalog.set_service(service(port))
     for name in ("a", "b"):
@@ -112,7 +110,7 @@ async def test_connections_are_spread_over_the_ready_endpoints(
 
 
 async def test_sync_waits_for_the_first_answer_of_a_removed_endpoint(
-    proxy: NodePortProxy, backends: Backends
+    proxy: LocalProxy, backends: Backends
 ) -> None:
     """It may not have accepted the connection yet, and would lose a request if it stopped now."""
     asked, answer = asyncio.Event(), asyncio.Event()
@@ -143,7 +141,7 @@ async def test_sync_waits_for_the_first_answer_of_a_removed_endpoint(
     assert await proxy.sync() is None, "every connection of b was answered long ago"
 
 
-async def test_a_server_may_send_first(proxy: NodePortProxy, backends: Backends) -> None:
+async def test_a_server_may_send_first(proxy: LocalProxy, backends: Backends) -> None:
     async def banner(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"220 ready\n")
         writer.write_eof()
@@ -157,10 +155,10 @@ async def test_a_server_may_send_first(proxy: NodePortProxy, backends: Backends)
         reader, writer = await asyncio.open_connection(HOST, port)
         assert await reader.read() == b"220 ready\n"
         writer.close()
-    await until(lambda: not proxy.in_flight()[ProxyPort(port)])
+    await until(lambda: not proxy.server.in_flight()[ProxyPort(port)])
 
 
-async def test_a_dead_endpoint_costs_no_request(proxy: NodePortProxy, backends: Backends) -> None:
+async def test_a_dead_endpoint_costs_no_request(proxy: LocalProxy, backends: Backends) -> None:
     port, dead = free_ports(2)
     proxy.catalog.set_service(service(port))
     proxy.catalog.set_slice(slice_of("a", await backends.add("a")))
@@ -169,7 +167,7 @@ async def test_a_dead_endpoint_costs_no_request(proxy: NodePortProxy, backends: 
     assert {await ask(port) for _ in range(30)} == {"a:hi\n"}
 
 
-async def test_an_endpoint_that_accepts_again_is_healthy(proxy: NodePortProxy, backends: Backends) -> None:
+async def test_an_endpoint_that_accepts_again_is_healthy(proxy: LocalProxy, backends: Backends) -> None:
     port, (away,) = free_port(), free_ports(1)
     proxy.catalog.set_service(service(port))
     proxy.catalog.set_slice(slice_of("a", await backends.add("a")))
@@ -178,29 +176,29 @@ async def test_an_endpoint_that_accepts_again_is_healthy(proxy: NodePortProxy, b
 
     async def unhealthy_after_a_request() -> object:
         assert await ask(port) == "a:hi\n"
-        return proxy.unhealthy
+        return proxy.server.unhealthy
 
     await until(unhealthy_after_a_request)
-    assert Address(HOST, away) in proxy.unhealthy
+    assert Address(HOST, away) in proxy.server.unhealthy
 
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"b")
         writer.close()
 
     async with await asyncio.start_server(greet, HOST, away):
-        await until(lambda: not proxy.unhealthy)
+        await until(lambda: not proxy.server.unhealthy)
         await until(lambda: ask(port), lambda answer: answer == "b")
 
 
 async def test_a_client_waits_for_a_program_that_restarts_on_its_port(
-    proxy: NodePortProxy, backends: Backends
+    proxy: LocalProxy, backends: Backends
 ) -> None:
     port, (away,) = free_port(), free_ports(1)
     proxy.catalog.set_service(service(port))
     proxy.catalog.set_slice(slice_of("b", away))
     await proxy.sync()
     asked = asyncio.create_task(ask(port))
-    await until(lambda: bool(proxy.unhealthy))
+    await until(lambda: bool(proxy.server.unhealthy))
 
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"b")
@@ -211,7 +209,7 @@ async def test_a_client_waits_for_a_program_that_restarts_on_its_port(
 
 
 async def test_a_removed_endpoint_keeps_its_connections_and_gets_no_new_ones(
-    proxy: NodePortProxy, backends: Backends
+    proxy: LocalProxy, backends: Backends
 ) -> None:
     begun = asyncio.Event()
 
@@ -238,18 +236,18 @@ async def test_a_removed_endpoint_keeps_its_connections_and_gets_no_new_ones(
     writer.close()
 
 
-async def test_a_connection_waits_for_the_first_endpoint(proxy: NodePortProxy, backends: Backends) -> None:
+async def test_a_connection_waits_for_the_first_endpoint(proxy: LocalProxy, backends: Backends) -> None:
     port = free_port()
     proxy.catalog.set_service(service(port))
     await proxy.sync()
     waiting = asyncio.create_task(ask(port))
-    await until(lambda: proxy.waiting() == 1)
+    await until(lambda: proxy.server.waiting() == 1)
     proxy.catalog.set_slice(slice_of("a", await backends.add("a")))
     await proxy.sync()
     assert await waiting == "a:hi\n"
 
 
-async def test_half_closed_connections_still_answer(proxy: NodePortProxy, backends: Backends) -> None:
+async def test_half_closed_connections_still_answer(proxy: LocalProxy, backends: Backends) -> None:
     async def until_end(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         data = await reader.read()
         writer.write(str(len(data)).encode())
@@ -268,7 +266,7 @@ async def test_half_closed_connections_still_answer(proxy: NodePortProxy, backen
         writer.close()
 
 
-async def test_a_slow_reader_stops_the_sender(proxy: NodePortProxy, backends: Backends) -> None:
+async def test_a_slow_reader_stops_the_sender(proxy: LocalProxy, backends: Backends) -> None:
     sent = 0
     blocked = asyncio.Event()
 
@@ -298,13 +296,13 @@ async def test_a_slow_reader_stops_the_sender(proxy: NodePortProxy, backends: Ba
     assert sent < 64 << 20
     writer.transport.abort()
     assert reader is not None
-    await until(lambda: not proxy.in_flight()[ProxyPort(port)])
+    await until(lambda: not proxy.server.in_flight()[ProxyPort(port)])
 
 
-async def test_early_data_that_fills_the_endpoints_buffer_stops_the_client(proxy: NodePortProxy) -> None:
+async def test_early_data_that_fills_the_endpoints_buffer_stops_the_client(proxy: LocalProxy) -> None:
     loop = asyncio.get_running_loop()
     route = ProxyRoute(ProxyPort(80), ("default", "web"), frozenset())
-    owner = ProxiedConnection(proxy, PortBalancer(route, random.Random(1)))
+    owner = ProxiedConnection(proxy.server, PortBalancer(route, random.Random(1)))
     client_side = ProxySide(owner)
     backend_side = ProxySide(owner)
     client, from_client = socket.socketpair()
@@ -328,7 +326,7 @@ async def test_early_data_that_fills_the_endpoints_buffer_stops_the_client(proxy
 
 
 async def test_a_taken_node_port_is_listened_on_once_it_is_free(
-    proxy: NodePortProxy, backends: Backends
+    proxy: LocalProxy, backends: Backends
 ) -> None:
     blocker = socket.socket()
     blocker.bind((HOST, free_port()))
@@ -343,7 +341,7 @@ async def test_a_taken_node_port_is_listened_on_once_it_is_free(
     assert await ask(port) == "a:hi\n"
 
 
-async def test_the_port_of_a_deleted_service_is_closed(proxy: NodePortProxy, backends: Backends) -> None:
+async def test_the_port_of_a_deleted_service_is_closed(proxy: LocalProxy, backends: Backends) -> None:
     port = free_port()
     proxy.catalog.set_service(service(port))
     proxy.catalog.set_slice(slice_of("a", await backends.add("a")))
@@ -417,7 +415,7 @@ def silent_port() -> Iterator[int]:
 
 
 async def test_a_client_does_not_wait_for_an_endpoint_that_does_not_answer(
-    proxy: NodePortProxy, backends: Backends, silent_port: int
+    proxy: LocalProxy, backends: Backends, silent_port: int
 ) -> None:
     port = free_port()
     proxy.catalog.set_service(service(port))
@@ -431,11 +429,11 @@ async def test_a_client_does_not_wait_for_an_endpoint_that_does_not_answer(
         slow += asyncio.get_running_loop().time() - begun >= 0.3
     # Only the first client tries the silent endpoint.
     assert slow <= 1
-    assert Address(HOST, silent_port) in proxy.unhealthy
+    assert Address(HOST, silent_port) in proxy.server.unhealthy
 
 
 async def test_stored_services_work_until_a_master_sends_objects(backends: Backends) -> None:
-    port, before, after = free_port(), NodePortProxy("n1", HOST), NodePortProxy("n1", HOST)
+    port, before, after = free_port(), LocalProxy(HOST), LocalProxy(HOST)
     before.catalog.set_service(service(port))
     # Not ready, like the endpoint of a node that the masters had lost.
     before.catalog.set_slice(slice_of("a", await backends.add("a"), ready=False))
@@ -460,7 +458,7 @@ async def ask_or_reset(port: int) -> str:
 
 
 async def test_close_waits_for_answers_and_not_for_idle_clients(backends: Backends) -> None:
-    port, proxy, asked = free_port(), NodePortProxy("n1", HOST), asyncio.Event()
+    port, proxy, asked = free_port(), LocalProxy(HOST), asyncio.Event()
 
     async def slow(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         line = await reader.readline()
@@ -488,7 +486,7 @@ async def test_close_waits_for_answers_and_not_for_idle_clients(backends: Backen
     await closing
 
 
-async def test_the_program_that_has_a_node_port_is_reported(proxy: NodePortProxy) -> None:
+async def test_the_program_that_has_a_node_port_is_reported(proxy: LocalProxy) -> None:
     told: list[tuple[str, int, str]] = []
     proxy.on_port = lambda found, port, why: told.append((found.metadata.name, port, why))
     with socket.create_server((HOST, 0)) as other:
@@ -522,16 +520,17 @@ class _SlowSockets(OwnSockets):
     """A SocketProvider that waits until the test continues it."""
 
     def __init__(self) -> None:
+        super().__init__()
         self.asked, self.go_on = asyncio.Event(), asyncio.Event()
 
-    async def listen(self, host: str, port: int) -> socket.socket:
+    async def listen(self, host: str, port: int, protocol: str) -> socket.socket:
         self.asked.set()
         await self.go_on.wait()
-        return await super().listen(host, port)
+        return await super().listen(host, port, protocol)
 
 
 async def test_a_move_while_ports_are_opened_moves_all_of_them(backends: Backends) -> None:
-    proxy, sockets = NodePortProxy("n1", "127.0.0.2", random.Random(7)), _SlowSockets()
+    proxy, sockets = LocalProxy("127.0.0.2"), _SlowSockets()
     proxy.use_sockets(sockets)
     port = free_port()
     proxy.catalog.set_service(service(port))

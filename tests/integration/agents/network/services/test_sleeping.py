@@ -27,11 +27,11 @@ class SleepyNode(Node):
     """Serves the Service `web`, whose pods may sleep."""
 
     def __init__(self) -> None:
-        super().__init__()
+        super().__init__(create_gates=lambda ports_of: SleepingPorts(self.sleepers.wake, ports_of))
         self.outbox, self.port, self.node_port = AgentOutbox(asyncio.Event()), free_port(), free_port()
         self.sleepers = ServiceWaker(self.proxy.catalog, self.outbox)
-        self.proxy.create_gates = lambda ports_of: SleepingPorts(self.sleepers, ports_of)
-        self.room = self.proxy.sleeping.held_connections
+        self.sleepers.add_source(self.proxy.server.idle_ms)
+        self.room = self.proxy.server.sleeping.held_connections
 
     async def web(self, endpoint=None, *, protocol="TCP", wakes=True, **spec) -> tuple[str, int]:
         """Returns the address and the port that pods are told."""
@@ -61,7 +61,7 @@ class SleepyNode(Node):
         await until(lambda: len(self.room) == count)
 
     async def idle_ms(self) -> int | None:
-        return (await self.proxy.sleeping.idle_ms(["default/web"])).get("default/web")
+        return (await self.proxy.server.idle_ms(["default/web"])).get("default/web")
 
 
 @pytest.fixture

@@ -89,7 +89,10 @@ def test_a_pod_that_the_masters_have_forgotten_stays_isolated(node):
     node.pods.pin(["2"])
     node.catalog.apply([], is_snapshot=True)
     node.cost()
-    assert [node.model.allows(number, INGRESS, "10.1.2.9", 6, 22) for number in (2, 3)] == [False, True]
+    assert [node.model.verdicts.allows(number, INGRESS, "10.1.2.9", 6, 22) for number in (2, 3)] == [
+        False,
+        True,
+    ]
 
 
 def test_a_pod_beyond_the_limits_is_allowed_nothing_and_disturbs_no_other(node, monkeypatch):
@@ -98,11 +101,14 @@ def test_a_pod_beyond_the_limits_is_allowed_nothing_and_disturbs_no_other(node, 
     node.add_policy("b/large", {"ipBlock": {"cidr": "10.0.0.0/8"}}, *range(1000, 1700, 2))
     node.cost()
     assert list(node.model.refusals) == [4]
-    assert [node.model.allows(number, INGRESS, "10.1.2.2", 6, 1000) for number in (2, 4)] == [True, False]
+    assert [node.model.verdicts.allows(number, INGRESS, "10.1.2.2", 6, 1000) for number in (2, 4)] == [
+        True,
+        False,
+    ]
     node.add_policy("b/large", {"ipBlock": {"cidr": "10.0.0.0/8"}}, 1000)
     node.cost()
     assert not node.model.refusals
-    assert node.model.allows(4, INGRESS, "10.1.2.2", 6, 1000)
+    assert node.model.verdicts.allows(4, INGRESS, "10.1.2.2", 6, 1000)
 
 
 def test_blocks_that_overlap_too_often_cost_only_their_own_namespace(node, monkeypatch):
@@ -115,4 +121,7 @@ def test_blocks_that_overlap_too_often_cost_only_their_own_namespace(node, monke
         )
     node.cost()
     assert list(node.model.refusals) == [4]
-    assert [node.model.allows(number, INGRESS, "192.0.2.7", 6, 443) for number in (2, 4)] == [True, False]
+    assert [node.model.verdicts.allows(number, INGRESS, "192.0.2.7", 6, 443) for number in (2, 4)] == [
+        True,
+        False,
+    ]

@@ -13,10 +13,14 @@ from orchestra.pb import core, discovery
 from orchestra_agent.features.mesh.sites import SiteSupport
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.registration import Registration
+from orchestra_agent.network.netd.client import Netd
+from orchestra_agent.network.netd.proxy_client import ProxyClient
 from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
+from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.node.address import NodeAddress
+from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.settings import AgentSettings
 from tests.unit.agents.masters.session.peers import EmptyHandler, MasterStream
@@ -42,9 +46,13 @@ class Agent:
             ["m1:1"], EmptyHandler(), dial=self._dial, registration=self.registration
         )
         settings = AgentSettings("n1", [], folder, network="host")
-        proxy = NodePortProxy("n1", "127.0.0.1")
+        catalog = ServiceCatalog()
+        netd = Netd("n1", SpawnerFiles(folder), catalog)
+        proxy = NodePortProxy("n1", "127.0.0.1", catalog, ProxyClient(netd))
         listener = NetworkListener(*[print] * 7)
-        self.network = NodeNetwork(settings, LocalRuntime(None), NodeAddress("", []), proxy, None, listener)
+        self.network = NodeNetwork(
+            settings, LocalRuntime(None), NodeAddress("", []), netd, proxy, None, listener
+        )
         for name, site in SITES.items():
             self.network.topology.nodes[name] = wire.NodeNetwork(name=name, site=site)
         self.network.catalog.set_service(core.Service(metadata={"namespace": "default", "name": "web"}))
