@@ -1,7 +1,11 @@
 """Sends the agent's requests to the spawner, matches the replies to them, and receives the spawner's events.
 
 The times `started_ns` and `exited_ns` are nanoseconds since the Unix epoch. The spawner is "lost" once the
-connection has broken or a message could not be parsed. This client does not reconnect.
+connection has broken, a message could not be parsed, or `watch` has killed it. This client does not
+reconnect.
+
+No request times out while the spawner is silent, because it would still be carried out afterwards. The caller
+waits until the spawner answers or is lost.
 
 Most operations do what their names say. These are the others:
 
@@ -24,19 +28,22 @@ Most operations do what their names say. These are the others:
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
 import itertools
 import json
+import math
 import os
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
+from orchestra.aio.waiting import first_of
 from orchestra.base.log import get_logger
 from orchestra_agent.runtime.connection import FRAME_MAX, FrameConnection
 from orchestra_agent.runtime.contract import Exit, RunningCommand, RuntimeFailure, RuntimeLost
+from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
+from orchestra_agent.runtime.watch import SpawnerWatch
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import replies, requests
@@ -50,7 +57,6 @@ if TYPE_CHECKING:
 log = get_logger("agent.runtime")
 
 REQUEST_TIMEOUT_S = 30.0
-_SHUTDOWN_TIMEOUT_S = 10.0
 # Killing containers can take a while on a machine that swaps.
 CLOSE_TIMEOUT_S = 120.0
 # How long to wait for the spawner to exit after it has closed the connection.
@@ -60,20 +66,23 @@ _EXIT_CODE_NOT_RUN = 128
 
 
 class RequestTimeout(RuntimeFailure):
-    """The spawner did not reply in time. It may still carry out the request."""
+    """The spawner answers, but has not completed this request in time. It may still do so."""
 
 
 class SpawnerClient:
     """The client for one connection. A background task reads it, resolves replies and queues exits."""
 
-    def __init__(self, connection: FrameConnection, child: int = 0) -> None:
+    def __init__(self, connection: FrameConnection, files: SpawnerFiles, child: int = 0) -> None:
         # The spawner's pid if this process has started it, and so has to reap it; otherwise 0.
         self.child = child
         self._connection = connection
+        self._files = files
+        self.watch = SpawnerWatch(files, lambda: self.call("version", timeout_s=math.inf))
         # Request ids start at a random number, because replies to an earlier agent's requests may still come.
         self._ids = itertools.count(int.from_bytes(os.urandom(6), "big"))
         # The operation and the future reply of each unanswered request, by its id.
         self._pending: dict[int | None, tuple[str, asyncio.Future[replies.Reply]]] = {}
+        self._timers: dict[int, asyncio.TimerHandle] = {}
         # The future exit code of each running `kubectl exec` command, by the id that the spawner gave it.
         self._commands: dict[str, asyncio.Future[int]] = {}
         # None means that the spawner is lost. The queue needs no size limit, as a container exits only once.
@@ -82,7 +91,7 @@ class SpawnerClient:
         self._has_list = False
         # Why the spawner is lost; "" while the connection works.
         self._why_lost = ""
-        self._task = asyncio.get_running_loop().create_task(self._read(), name="spawner-client")
+        self._task = asyncio.get_running_loop().create_task(self._run(), name="spawner-client")
 
     # -- requests --------------------------------------------------------------------------------
 
@@ -90,9 +99,7 @@ class SpawnerClient:
     if TYPE_CHECKING:
 
         @overload
-        async def call(self, op: Literal["shutdown"], timeout_s: float = ...) -> replies.Reply: ...
-        @overload
-        async def call(self, op: Literal["version"]) -> replies.VersionReply: ...
+        async def call(self, op: Literal["version"], timeout_s: float = ...) -> replies.VersionReply: ...
         @overload
         async def call(
             self, op: Literal["renew"], **fields: Unpack[requests.RenewRequest]
@@ -212,17 +219,30 @@ class SpawnerClient:
         if self._why_lost:
             raise RuntimeLost(self._why_lost)
         request_id = next(self._ids)
-        future = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[replies.Reply] = asyncio.get_running_loop().create_future()
         self._pending[request_id] = (op, future)
+        self._start_timer(request_id, timeout_s)
         try:
             self._send(request_id, op, fields, descriptors)
-            async with asyncio.timeout(timeout_s):
-                reply: replies.Reply = await future
-        except TimeoutError:
-            raise RequestTimeout(f"the spawner did not answer {op} within {timeout_s:g} s") from None
+            return await future
         finally:
             self._pending.pop(request_id, None)
-        return reply
+            self._timers.pop(request_id).cancel()
+
+    def _start_timer(self, request_id: int, timeout_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        self._timers[request_id] = loop.call_later(
+            timeout_s, self._on_timeout, request_id, timeout_s, loop.time()
+        )
+
+    def _on_timeout(self, request_id: int, timeout_s: float, began: float) -> None:
+        op, future = self._pending.get(request_id, ("", None))
+        if future is None or future.done():
+            return
+        if self.watch.problem or self.watch.overdue_at > began:
+            self._start_timer(request_id, timeout_s)
+        else:
+            future.set_exception(RequestTimeout(f"the spawner did not answer {op} within {timeout_s:g} s"))
 
     if TYPE_CHECKING:
 
@@ -255,10 +275,23 @@ class SpawnerClient:
 
     # -- messages from the spawner ---------------------------------------------------------------
 
+    async def _run(self) -> None:
+        try:
+            await first_of(self._read(), self.watch.run())
+        except RuntimeLost:
+            # `_read` has ended the watch's ping.
+            return
+        except Exception as error:  # noqa: BLE001 - the agent must learn that nobody reads any more
+            log.error("the connection to the spawner has failed", error)
+            self._mark_lost(f"the connection to the spawner has failed ({error!r})")
+        if self.watch.has_killed:
+            self._mark_lost(f"{self.watch.problem}, so it was killed")
+
     async def _read(self) -> None:
         try:
             while True:
                 message = json.loads(await self._connection.read())
+                self.watch.heard()
                 header: replies.Header = message
                 header = {"event": "", "given": 0, **header}
                 if header["event"] == "exit":
@@ -344,15 +377,17 @@ class SpawnerClient:
     async def close(self, *, stop: bool) -> None:
         """Closes the connection. With `stop`, first ends every container and the spawner."""
         if stop and not self._why_lost:
-            with contextlib.suppress(RuntimeFailure):
-                await self.call("shutdown", timeout_s=_SHUTDOWN_TIMEOUT_S)
+            self.watch.is_ending = True
+            self._send(None, "shutdown", {})
             await asyncio.wait([self._task], timeout=CLOSE_TIMEOUT_S)
         self._task.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await self._task
+        await asyncio.wait([self._task])
         self._connection.close()
+        if self.watch.has_killed:
+            await asyncio.to_thread(clear_leftovers, self._files.directory)
         if self.child and self._why_lost:
             await _reap(self.child)
+            self.child = 0
 
 
 async def _reap(child: int) -> None:

@@ -46,6 +46,10 @@ class RuntimeLost(RuntimeFailure):
     """The spawner has ended, and every container with it."""
 
 
+class LeaseOver(RuntimeFailure):
+    """The pod has outlasted a lease, so no container starts in its sandbox again."""
+
+
 @dataclass(frozen=True, slots=True)
 class ResourceLimits:
     """The resources of a container or a pod. 0 means no limit."""
@@ -422,6 +426,15 @@ class Runtime(Protocol):
         """
         ...
 
+    @property
+    def why_unresponsive(self) -> str:
+        """Why nobody knows whether the containers run, or "". Requests wait meanwhile."""
+        ...
+
+    async def ping(self) -> None:
+        """Returns once the runtime has read all earlier requests."""
+        ...
+
     async def open_sandbox(self, spec: SandboxSpec) -> None:
         """Creates a pod's sandbox. Does nothing if it is open already."""
         ...
@@ -442,7 +455,7 @@ class Runtime(Protocol):
         ...
 
     async def start(self, spec: ContainerSpec) -> RunningContainer:
-        """Starts a container; returns once its program runs."""
+        """Starts a container; returns once its program runs. Raises: LeaseOver, RuntimeFailure."""
         ...
 
     async def signal(self, container: str, number: int, grace_s: float = math.inf) -> None:

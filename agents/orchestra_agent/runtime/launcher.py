@@ -122,15 +122,17 @@ class SpawnerFiles:
             os.close(fd)
 
     def connect(self) -> socket.socket | None:
-        """Returns a connection to the running spawner, or None if there is none."""
-        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        """Returns a connection to the running spawner, or None if there is none.
+
+        A spawner counts as gone too if it has hung for so long that five earlier agents fill its backlog.
+        """
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
             with self.short_socket_path() as path:
                 connection.connect(path)
         except OSError:
             connection.close()
             return None
-        connection.setblocking(False)
         return connection
 
 
@@ -148,8 +150,8 @@ def _with_checksum(tag: str) -> list[str]:
 def clear_leftovers(data_dir: Path) -> int:
     """Kills every process that a dead spawner of this data directory left, and returns their number.
 
-    Also kills a running spawner whose socket was removed, because no agent can reach it. Gives up after 10 s,
-    because a process that waits for a broken disk cannot be killed.
+    Also kills a running spawner that no agent can reach, as when its socket was removed. Gives up after
+    10 s, because a process that waits for a broken disk cannot be killed.
     """
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():

@@ -38,6 +38,7 @@ from orchestra_agent.runtime.contract import (
     ControlGroups,
     ExecResult,
     Exit,
+    LeaseOver,
     LongLeaseState,
     OutputSubscription,
     RecoveredState,
@@ -55,6 +56,7 @@ from orchestra_agent.runtime.contract import (
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 from orchestra_agent.runtime.spawner.linux.syscalls import owns_mounts
+from orchestra_agent.runtime.spawner.server import lease
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import replies, request_parts, requests
@@ -112,24 +114,24 @@ class LocalRuntime:
                 # The spawner was already exiting when it accepted the connection.
                 log.warning("the spawner has just ended", why=error)
                 await running.close(stop=False)
-            except RuntimeFailure:
+            except (RuntimeFailure, asyncio.CancelledError):
                 await running.close(stop=False)
                 raise
         cleared = await asyncio.to_thread(clear_leftovers, data_dir)
         if cleared:
             log.warning("killed processes that a dead spawner left", processes=cleared)
-        child, connection = await asyncio.to_thread(
-            start_spawner, SpawnerFiles(data_dir), runtime, linger_s, hidden
-        )
-        return cls(SpawnerClient(FrameConnection(connection), child))
+        files = SpawnerFiles(data_dir)
+        child, connection = await asyncio.to_thread(start_spawner, files, runtime, linger_s, hidden)
+        return cls(SpawnerClient(FrameConnection(connection), files, child))
 
     @classmethod
     async def connect(cls, data_dir: Path) -> LocalRuntime | None:
         """Connects to the running spawner of the data directory. Returns None if there is none."""
         if not data_dir.is_dir():
             return None
-        connection = SpawnerFiles(data_dir).connect()
-        return None if connection is None else cls(SpawnerClient(FrameConnection(connection)))
+        files = SpawnerFiles(data_dir)
+        connection = files.connect()
+        return None if connection is None else cls(SpawnerClient(FrameConnection(connection), files))
 
     @classmethod
     async def check_spawner(cls, data_dir: Path) -> None:
@@ -186,6 +188,16 @@ class LocalRuntime:
     def spawner_pid(self) -> int:
         """The spawner's pid if this process started it, otherwise 0."""
         return self._client.child
+
+    @property
+    def why_unresponsive(self) -> str:
+        return self._client.watch.problem
+
+    def follow_responsiveness(self, on_change: Callable[[], None]) -> None:
+        self._client.watch.on_change = on_change
+
+    async def ping(self) -> None:
+        await self._client.call("version", timeout_s=math.inf)
 
     @property
     def isolation(self) -> str:
@@ -294,6 +306,10 @@ class LocalRuntime:
         except RequestTimeout:
             # The container may still start, and this agent would not know of it.
             self._client.post("kill", container=spec.container)
+            raise
+        except RuntimeFailure as error:
+            if str(error).endswith(lease.OVER_MESSAGE):
+                raise LeaseOver(lease.OVER_MESSAGE) from None
             raise
         return RunningContainer(reply["pid"], reply["started_ns"], user=tuple(reply["user"]))
 

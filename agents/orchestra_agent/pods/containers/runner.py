@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.pods.fencing import LEASE_LOST
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.readiness import STARTING
 from orchestra.objects.pods.restrictions import has_user_namespace
@@ -54,7 +55,7 @@ from orchestra_agent.pods.containers.termination_message import with_termination
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.pods.start_errors import explain_start_error
-from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, RuntimeLost
+from orchestra_agent.runtime.contract import ContainerSpec, LeaseOver, RuntimeFailure, RuntimeLost
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.env_files import env_file_reader
 from orchestra_agent.volumes.failures import VolumeFailure
@@ -154,6 +155,12 @@ class ContainerRunner:
         except RuntimeLost:
             # The spawner has died, and all containers with it. The agent will restart.
             raise
+        except LeaseOver as error:
+            # A renewal has reached the spawner too late. Only a new pod can run again.
+            await self._send(events.PodFailed(LEASE_LOST, str(error)))
+            await self._send(
+                events.StartFailed(instruction.container, instruction.run, "StartError", str(error))
+            )
         except RuntimeFailure as error:
             container = self.manifest_of(instruction.container)
             in_image = spec is not None and spec.root.base == "image"

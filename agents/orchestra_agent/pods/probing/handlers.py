@@ -114,6 +114,9 @@ class HandlerRunner:
                     return await asyncio.to_thread(run_in_namespace, check)
                 return await check
         except TimeoutError:
+            if handler.HasField("exec"):
+                # The spawner may be stalled, and not the command.
+                await self._runtime.ping()
             if loop.time() - deadline > _STALL_SECONDS:
                 # The container may have answered in time, and must not be restarted for the node's stall.
                 return ProbeOutcome(False, "the node was stalled during the probe", errored=True)

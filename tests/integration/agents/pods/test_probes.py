@@ -103,6 +103,9 @@ async def test_timeout_has_the_same_message_from_agent_and_spawner(monkeypatch: 
         async def exec_sync(self, *_: object) -> ExecResult:
             return await asyncio.get_running_loop().create_future()
 
+        async def ping(self) -> None:
+            pass
+
     class Killed:
         async def exec_sync(self, *_: object) -> ExecResult:
             return ExecResult(137, "", timed_out=True)

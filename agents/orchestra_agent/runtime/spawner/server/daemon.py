@@ -301,8 +301,10 @@ class Spawner(state.Serializable):
         if request["container"] in processes:
             raise FileExistsError(errno.EEXIST, f"container {request['container']} has been started already")
         sandbox = self._sandboxes[request["pod"]]
+        # The request may have waited while this process was stopped.
+        self._enforce_leases()
         if sandbox.lease_over:
-            raise PermissionError(errno.EPERM, "the pod's lease is over: it may run elsewhere by now")
+            raise PermissionError(errno.EPERM, lease.OVER_MESSAGE)
         target = request["beside"]
         if target and (target not in processes or processes[target].wait_status is not None):
             raise ProcessLookupError(errno.ESRCH, f"the target container does not run: {target}")
