@@ -8,7 +8,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from orchestra.aio import notify
-from orchestra.aio.supervisor import SupervisedFailure
+from orchestra.aio.supervisor import Escalated, Escalation, SupervisedFailure
 from orchestra.aio.waiting import first_of
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.base.live_settings import LiveSettings
@@ -38,18 +38,31 @@ log = get_logger("agent")
 
 # With stop_pods_on_exit: how long the spawner of a killed agent waits for a new one before it stops the pods.
 _LINGER_SECONDS = 15.0
+# How long an agent that is stopped during its start waits for a spawner, which may hang.
+_OPENING_GRACE_SECONDS = 5.0
 
 
 class NamespacesAllowed(Exception):
     """The agent has ended its spawner, so that a new agent process can start one that has namespaces."""
 
 
-class Agent:
-    """The agent of one node. `ready` is set once `run` has started all actors."""
+async def _wait_for_overdue_stop(stop: asyncio.Event) -> None:
+    await stop.wait()
+    await asyncio.sleep(_OPENING_GRACE_SECONDS)
 
-    def __init__(self, settings: AgentSettings, clock: Clock | None = None) -> None:
+
+class Agent:
+    """The agent of one node. `ready` is set once `run` has started all actors.
+
+    Without `escalation`, a vital actor that keeps crashing only makes the node not ready.
+    """
+
+    def __init__(
+        self, settings: AgentSettings, clock: Clock | None = None, escalation: Escalation | None = None
+    ) -> None:
         prepare_kubelet_root(settings.data_dir, settings.kubelet_dir)
-        self.parts = AgentParts(settings, clock or SystemClock(), MasterHandler)
+        self.parts = AgentParts(settings, clock or SystemClock(), MasterHandler, escalation)
+        self._escalation = escalation
         self.ready = asyncio.Event()
         self._denial: NamespaceDenial | None = None
 
@@ -58,7 +71,7 @@ class Agent:
 
         live: supplies new settings when the configuration is reloaded.
         Raises: RuntimeFailure when containers cannot be run here, RuntimeLost when the spawner dies,
-        NamespacesAllowed.
+        NamespacesAllowed, Escalated.
         """
         parts = self.parts
         if live is not None:
@@ -75,7 +88,13 @@ class Agent:
             linger_s = _LINGER_SECONDS if settings.stop_pods_on_exit else -1.0
         # A container must not read the logs of other pods.
         hidden = [] if settings.node_log_dir is None else [settings.node_log_dir / "pods"]
-        runtime = await LocalRuntime.open(settings.data_dir, settings.runtime, linger_s, hidden)
+        opening = asyncio.ensure_future(
+            LocalRuntime.open(settings.data_dir, settings.runtime, linger_s, hidden)
+        )
+        await first_of(opening, _wait_for_overdue_stop(stop))
+        if opening.cancelled():
+            return
+        runtime = opening.result()
         stop_containers = False
         is_shutting_down = False
         network = None
@@ -128,19 +147,10 @@ class Agent:
                     stop_containers = True
                     await parts.session.say_goodbye(restarting_s=RESTART_SECONDS)
                     raise
-                parts.store.save_services(parts.node_port_proxy.catalog.dump)
-                shutdown = AgentShutdown(
-                    parts.settings,
-                    parts.session,
-                    parts.registry,
-                    parts.context.volumes,
-                    parts.csi,
-                    parts.context.drbd,
-                    parts.store,
-                    death_notice,
-                    self._stop_pod_updates,
-                    self._give_up_long_lease,
-                )
+                except Escalated:
+                    await self._prepare_shutdown(death_notice).leave_pods_running()
+                    raise
+                shutdown = self._prepare_shutdown(death_notice)
                 is_shutting_down = await node_shutdown.is_shutting_down()
                 stop_containers = await shutdown.run(is_shutting_down=is_shutting_down)
         finally:
@@ -161,6 +171,22 @@ class Agent:
             parts.ports.close()
             if stop_containers:
                 unmount_kubelet_root(settings.data_dir)
+
+    def _prepare_shutdown(self, death_notice: DeathNoticeUpdater) -> AgentShutdown:
+        parts = self.parts
+        parts.store.save_services(parts.node_port_proxy.catalog.dump)
+        return AgentShutdown(
+            parts.settings,
+            parts.session,
+            parts.registry,
+            parts.context.volumes,
+            parts.csi,
+            parts.context.drbd,
+            parts.store,
+            death_notice,
+            self._stop_pod_updates,
+            self._give_up_long_lease,
+        )
 
     async def _explain_denial(self, *, is_spawner_new: bool) -> None:
         from orchestra_agent.node.namespace_denial import NamespaceDenial
@@ -216,8 +242,10 @@ class Agent:
         await (await self.parts.long_lease.get()).give_up()
 
     async def _wait_for_stop(self, stop: asyncio.Event, *, has_pods: bool) -> None:
-        """Returns once `stop` is set. Raises the error of an essential actor that has crashed."""
+        """Returns once `stop` is set. Raises: Escalated, or the error of an essential actor."""
         watches = [] if self._denial is None else [self._wait_for_namespaces(self._denial)]
+        if self._escalation is not None:
+            watches.append(self._escalation.wait())
         try:
             await first_of(
                 *watches,

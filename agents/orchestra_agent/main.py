@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.native.sockets import Dialling
-from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.supervisor import Escalation, Supervisor
 from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.base.system import private_paths
@@ -33,13 +33,14 @@ async def run_agent(
     stop: asyncio.Event,
     live: LiveSettings[AgentSettings] | None = None,
     branches: Sequence[Supervisor] = (),
+    escalation: Escalation | None = None,
 ) -> None:
     """Runs an agent until `stop` is set, and restarts it when its spawner dies.
 
     live: supplies new settings when the configuration is reloaded.
     branches: further supervisors of this process, to list in the agent's tree.
     Raises: RuntimeFailure when this machine cannot run containers as the settings ask, OrchestraError when
-    another agent uses the data directory, or its format is newer or cannot be migrated.
+    another agent uses the data directory, or its format is newer or cannot be migrated, Escalated.
     """
     if settings.is_local:
         Dialling.loopback_source = settings.address
@@ -61,15 +62,18 @@ async def run_agent(
             # The spawner hides /var/log/pods from containers that run on the node's file system, but only if
             # that folder exists when the spawner starts. So create it first.
             node_logs.prepare(settings.node_log_dir)
-        await _restart_until_stopped(live or LiveSettings(settings), stop, branches)
+        await _restart_until_stopped(live or LiveSettings(settings), stop, branches, escalation)
 
 
 async def _restart_until_stopped(
-    live: LiveSettings[AgentSettings], stop: asyncio.Event, branches: Sequence[Supervisor]
+    live: LiveSettings[AgentSettings],
+    stop: asyncio.Event,
+    branches: Sequence[Supervisor],
+    escalation: Escalation | None,
 ) -> None:
     backoff = Backoff(initial_ms=50, limit_ms=5_000)
     while True:
-        agent = Agent(live.value)
+        agent = Agent(live.value, escalation=escalation)
         for branch in branches:
             agent.parts.root.adopt(branch)
         try:

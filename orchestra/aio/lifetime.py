@@ -1,12 +1,23 @@
-"""Runs the event loop of a daemon until it is told to stop."""
+"""Runs the event loop of a daemon until it is told to stop, and restarts a daemon that needs it."""
 
 import asyncio
+import contextlib
 import gc
 import os
 import signal
-from collections.abc import Awaitable, Callable
+import sys
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from typing import Final
 
 from orchestra.aio import notify
+from orchestra.aio.supervisor import Escalation
+from orchestra.base.log import get_logger
+
+log = get_logger("supervisor")
+
+# Tells a process when it has restarted itself, by the monotonic clock.
+_RESTARTED_AT_VARIABLE: Final = "ORCHESTRA_RESTARTED_AT"
 
 
 def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_parent: bool = False) -> int:
@@ -33,6 +44,25 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
     gc.freeze()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(run())
+
+
+@contextlib.contextmanager
+def restarting_process(environment: Mapping[str, str]) -> Iterator[Escalation]:
+    """Yields a daemon's escalation. After one, the daemon executes its command line again in `environment`.
+
+    The pid stays, so this needs no service manager.
+    """
+    restarted_at = os.environ.pop(_RESTARTED_AT_VARIABLE, "")
+    escalation = Escalation(float(restarted_at) if restarted_at else None)
+    try:
+        yield escalation
+    except Exception as error:
+        # The error is not always Escalated, because the broken part may also fail to stop.
+        if not escalation.why:
+            raise
+        log.error("restarting this process", error)
+        marked = {**environment, _RESTARTED_AT_VARIABLE: str(time.monotonic())}
+        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], marked)
 
 
 def _read_stdin(loop: asyncio.AbstractEventLoop, stop: asyncio.Event) -> None:

@@ -2,6 +2,9 @@
 
 A supervisor that an actor enters with `async with` becomes a branch below that actor. So the status of a
 process's root supervisor has all its actors, and stopping or restarting an actor ends those below it.
+
+An actor is *exhausted* once it has crashed RESTART_INTENSITY times without recovering. It is still restarted,
+but if it is *vital*, each further crash also asks for an `Escalation`.
 """
 
 import asyncio
@@ -13,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sized
 from contextvars import ContextVar
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Final, Self
+from typing import Final, NoReturn, Self
 
 from orchestra.aio.actor import Actor, OnDemand, Runnable, run_of
 from orchestra.aio.backoff import Backoff
@@ -29,6 +32,9 @@ RESTART_LIMIT_MS = 30_000
 HEALTHY_SECONDS = 60.0
 # An actor keeps crashing if it has crashed this often without recovering.
 CRASH_LOOP_COUNT: Final = 3
+# With the back-off, this many crashes take about ten seconds if each comes at once.
+RESTART_INTENSITY: Final = 8
+ESCALATION_PAUSE_SECONDS: Final = 3600.0
 # How long `Supervisor.stop` waits for each cancelled actor to end.
 STOP_SECONDS = 10.0
 _ERROR_CHARACTERS_MAX: Final = 500
@@ -49,10 +55,44 @@ class ActorStatus:
     last_error: str
     # The depth of its mailbox.
     queue_length: int
+    is_vital: bool = False
+    is_exhausted: bool = False
 
 
 class SupervisedFailure(OrchestraError):
     """An essential actor has crashed. Its exception is the `__cause__`."""
+
+
+class Escalated(OrchestraError):
+    """A vital actor keeps crashing, and its tree must be replaced."""
+
+
+class Escalation:
+    """Asks a tree's owner to replace it. `last_at` is the event loop's time of the last escalation.
+
+    A restart keeps an actor's object, and so any corrupt state. A new tree has none, but it cannot cure a
+    defect or a poisoned object. So the owner is asked at most once an hour.
+    """
+
+    def __init__(self, last_at: float | None = None) -> None:
+        self._last_at = last_at
+        self._requested = asyncio.Event()
+        # The last escalation's actor and error, or "".
+        self.why = ""
+
+    def request(self, why: str) -> None:
+        """Makes `wait` raise, unless the last escalation was too recent."""
+        now = asyncio.get_running_loop().time()
+        if self._last_at is None or now - self._last_at >= ESCALATION_PAUSE_SECONDS:
+            self._last_at = now
+            self.why = why
+            self._requested.set()
+
+    async def wait(self) -> NoReturn:
+        """Raises Escalated, once for each granted request."""
+        await self._requested.wait()
+        self._requested.clear()
+        raise Escalated(self.why)
 
 
 class _Child:
@@ -75,6 +115,8 @@ class _Child:
         self.began: float | None = None
         self.branches: list[Supervisor] = []
         self.on_crash: Callable[[], None] | None = None
+        self.escalation: Escalation | None = None
+        self.is_vital = False
         self.task: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
@@ -95,6 +137,11 @@ class _Child:
         self.last_error = f"{type(error).__name__}: {error}"[:_ERROR_CHARACTERS_MAX]
         if self.on_crash is not None:
             self.on_crash()
+        if self.is_vital and self.is_exhausted() and self.escalation is not None:
+            self.escalation.request(f"{self.name} keeps crashing: {self.last_error}")
+
+    def is_exhausted(self) -> bool:
+        return self.recent_crashes >= RESTART_INTENSITY and not self.has_recovered()
 
     def status(self, name: str, ancestors: tuple[str, ...]) -> ActorStatus:
         actor = self.actor.actor if isinstance(self.actor, OnDemand) else self.actor
@@ -108,6 +155,8 @@ class _Child:
             keeps_crashing=self.recent_crashes >= CRASH_LOOP_COUNT and not self.has_recovered(),
             last_error=self.last_error,
             queue_length=0 if mailbox is None else len(mailbox),
+            is_vital=self.is_vital,
+            is_exhausted=self.is_exhausted(),
         )
 
 
@@ -130,7 +179,8 @@ class Supervisor:
 
     `rng` is the source of the back-off's jitter. A supervisor that is one of thousands, such as a session's,
     names a `parent`: its actors appear among the parent's only once one of them has crashed. `on_crash` is
-    called after each crash of an actor, also in a branch.
+    called after each crash of an actor, also in a branch. A branch inherits `escalation` too, unless it has
+    its own.
     """
 
     def __init__(
@@ -140,8 +190,12 @@ class Supervisor:
         rng: random.Random | None = None,
         parent: "Supervisor | None" = None,
         on_crash: Callable[[], None] | None = None,
+        escalation: Escalation | None = None,
     ) -> None:
         self._on_crash = on_crash
+        self._escalation = escalation
+        # Whether this is the branch of a vital actor, whose actors are then all vital.
+        self._is_vital = False
         self._name = name
         self._rng = rng
         self._parent = parent
@@ -158,6 +212,8 @@ class Supervisor:
             if owner := self._living_owner():
                 owner.branches.append(self)
                 self._on_crash = self._on_crash or owner.on_crash
+                self._is_vital = owner.is_vital and self._escalation is None
+                self._escalation = self._escalation or owner.escalation
         return self
 
     async def __aexit__(
@@ -178,6 +234,7 @@ class Supervisor:
         actor: Runnable | OnDemand[Runnable],
         *,
         restart: bool = True,
+        vital: bool = False,
         mailbox: Sized | None = None,
     ) -> None:
         """Starts an actor, which leaves the tree when it returns or is cancelled.
@@ -191,6 +248,8 @@ class Supervisor:
             raise OrchestraError(f"{self._name} already runs {name}")
         child = self._children[name] = _Child(name, actor, restart, mailbox)
         child.on_crash = self._on_crash
+        child.escalation = self._escalation
+        child.is_vital = vital or self._is_vital
         child.task = asyncio.get_running_loop().create_task(
             self._run_with_restarts(child), name=f"{self._name}/{name}"
         )
@@ -331,15 +390,18 @@ class Branch(Actor):
     def __init__(self, name: str, actors: Mapping[str, Runnable | OnDemand[Runnable]] | None = None) -> None:
         self._branch_name = name
         self._waiting = dict(actors or {})
+        self._vital_names: set[str] = set()
         self._supervisor: Supervisor | None = None
         self._serials = itertools.count()
 
-    def start(self, name: str, actor: Runnable | OnDemand[Runnable]) -> None:
+    def start(self, name: str, actor: Runnable | OnDemand[Runnable], *, vital: bool = False) -> None:
         """Adds an actor, which leaves the branch when it returns."""
+        if vital:
+            self._vital_names.add(name)
         if self._supervisor is None:
             self._waiting[name] = actor
         else:
-            self._supervisor.start(name, actor)
+            self._supervisor.start(name, actor, vital=vital)
 
     def start_numbered(self, kind: str, actor: Runnable) -> None:
         """Adds an actor whose name is `kind` with a serial number."""
@@ -351,7 +413,7 @@ class Branch(Actor):
             try:
                 while self._waiting:
                     name = next(iter(self._waiting))
-                    supervisor.start(name, self._waiting.pop(name))
+                    supervisor.start(name, self._waiting.pop(name), vital=name in self._vital_names)
                 await supervisor.wait_for_failure()
             finally:
                 self._supervisor = None

@@ -13,7 +13,7 @@ from orchestra.aio import notify
 from orchestra.aio.collector import CycleCollector
 from orchestra.aio.loop_monitor import LoopMonitor
 from orchestra.aio.memory import use_one_malloc_arena
-from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.supervisor import Escalated, Escalation, Supervisor
 from orchestra.aio.time_slicing import use_timed_budgets
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
@@ -74,11 +74,12 @@ async def run_master(
     stop: asyncio.Event,
     branches: Sequence[Supervisor] = (),
     extend: Callable[[MasterParts], None] | None = None,
+    escalation: Escalation | None = None,
 ) -> None:
     """Runs a master until `stop` is set. `branches` are the caller's supervisors, to be listed in its tree.
 
     `extend` may add to the master's components before it serves.
-    Raises: OrchestraError, with a message for the operator.
+    Raises: OrchestraError, with a message for the operator. Escalated, only with an `escalation`.
     """
     _tune_process()
     if live.value.virtual_ips:
@@ -100,7 +101,7 @@ async def run_master(
                 LoopMonitor() as loop_monitor,  # Logs slow iterations of the event loop.
                 live.subscribe(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
             ):
-                await serve(backend, live, stop, loop_monitor, branches, extend)
+                await serve(backend, live, stop, loop_monitor, branches, extend, escalation)
         finally:
             await backend.close()
 
@@ -158,12 +159,13 @@ async def serve(
     loop_monitor: LoopMonitor | None = None,
     branches: Sequence[Supervisor] = (),
     extend: Callable[[MasterParts], None] | None = None,
+    escalation: Escalation | None = None,
 ) -> None:
     """Serves the API on an open store, and takes part in the leader election, until `stop` is set.
 
-    Raises: OrchestraError when the store fails.
+    Raises: OrchestraError when the store fails, Escalated.
     """
-    async with _assemble(backend, live, loop_monitor) as parts:
+    async with _assemble(backend, live, loop_monitor, escalation) as parts:
         settings = live.value
         network = parts.network
         server = parts.server
@@ -182,16 +184,20 @@ async def serve(
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _serve_metrics(settings.metrics_listen, server):
                 notify.report_ready("serving")  # To systemd, like sd_notify.
-                # The last three never return, and end only by raising.
+                # The others never return, and end only by raising.
                 await first_of(
                     stop.wait(),
                     backend.failed(),
                     network.keep_initializing(),
                     refuse_newer_format(backend.store),
+                    *(() if escalation is None else (escalation.wait(),)),
                 )
                 if stop.is_set():
                     parts.planned_stop.record()
                 await backend.transfer_leadership()
+        except Escalated:
+            await backend.transfer_leadership()
+            raise
         finally:
             parts.web.stop()
             await server.stop(STOP_GRACE_SECONDS)
@@ -201,12 +207,18 @@ async def serve(
 
 @contextlib.asynccontextmanager
 async def _assemble(
-    backend: StoreBackend, live: LiveSettings[MasterSettings], loop_monitor: LoopMonitor | None
+    backend: StoreBackend,
+    live: LiveSettings[MasterSettings],
+    loop_monitor: LoopMonitor | None,
+    escalation: Escalation | None,
 ) -> AsyncIterator[MasterParts]:
     """Creates the components of a master. Its actors stop at the end of the block."""
     clock = SystemClock()
     settings = live.value
-    async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
+    async with (
+        Supervisor("master", escalation=escalation) as supervisor,
+        contextlib.AsyncExitStack() as stack,
+    ):
         parts = MasterParts(backend, live, supervisor)
         started_seconds = clock.wall_ns() // NS_PER_SECOND
         secrets = EncryptedStore(backend.store, backend.gate.keys)

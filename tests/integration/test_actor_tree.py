@@ -193,6 +193,18 @@ async def test_an_actor_that_keeps_crashing_on_any_master_is_a_problem(masters):
     assert ["audit", "Crashing", "0", "3", "CancelledError:"] in rows
 
 
+async def test_a_leader_steps_down_when_a_controller_keeps_crashing(masters, monkeypatch):
+    leader, _ = masters
+    monkeypatch.setattr(supervisor, "RESTART_INTENSITY", 2)
+    await until(lambda: [each.is_voter for each in leader.backend.member.membership()] == [True, True])
+    path = ("control-plane", "controller/deployment")
+    await crash_all(path[-1])
+    await until(lambda: tree_of(leader.owner), lambda tree: tree[path].restarts == 1)
+    assert (await leader.owner.actors()).process == "master/m1"
+    await crash_all(path[-1])
+    await until(leader.owner.actors, lambda tree: tree.process == "master/m2", retry_on=ApiError)
+
+
 async def test_the_command_shows_the_leader_or_says_what_it_cannot_find(masters):
     _, follower = masters
     out = await follower.good("actors")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import OnDemand
 from orchestra.aio.rpc.services import channel_of
-from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.supervisor import Escalation, Supervisor
 from orchestra.base.clock import Clock
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
@@ -21,7 +21,7 @@ from orchestra.objects.pods.network import HOST
 from orchestra.objects.pods.resources import amount_of
 from orchestra.pb import core
 from orchestra_agent.daemon import features
-from orchestra_agent.daemon.crash_loops import CrashLoopMonitor
+from orchestra_agent.daemon.health import HealthMonitor
 from orchestra_agent.daemon.local_store import NodeStateStore, StoredState
 from orchestra_agent.daemon.node_status import NodeStatus
 from orchestra_agent.daemon.persistence import Persistence
@@ -90,7 +90,11 @@ class AgentParts:
     """The components of one agent. Those that need the container runtime exist only after `assemble`."""
 
     def __init__(
-        self, settings: AgentSettings, clock: Clock, make_handler: Callable[["AgentParts"], SessionHandler]
+        self,
+        settings: AgentSettings,
+        clock: Clock,
+        make_handler: Callable[["AgentParts"], SessionHandler],
+        escalation: Escalation | None,
     ) -> None:
         """`make_handler` creates the object that dispatches the master's messages to these components."""
         self.settings = settings
@@ -100,9 +104,10 @@ class AgentParts:
         self.reporter = NodeReporter(self)
         # A random id of this agent process. It lets a master detect two agents with the same node name.
         self.instance = os.urandom(8).hex()
-        crashed = asyncio.Event()
-        self.root = Supervisor(f"agent/{settings.name}", on_crash=crashed.set)
-        self.crash_loops = CrashLoopMonitor(self.root.status, crashed, self.reporter.node_changed)
+        self._health_changed = asyncio.Event()
+        self.root = Supervisor(
+            f"agent/{settings.name}", on_crash=self._health_changed.set, escalation=escalation
+        )
         # Set once the agent has taken over the running pods and their stored routes.
         self.has_recovered = asyncio.Event()
         self.registry = PodRegistry()
@@ -182,6 +187,10 @@ class AgentParts:
         """Creates the components that need the container runtime and the node's address."""
         settings = self.settings
         self.runtime = runtime
+        self.health = HealthMonitor(
+            self.root.status, runtime, self.registry, self._health_changed, self.reporter.node_changed
+        )
+        runtime.follow_responsiveness(self._health_changed.set)
         self.node_views = OnDemand(
             partial(features.node_views, settings, runtime, self.registry.pods, self.reporter.node_changed)
         )
@@ -255,6 +264,7 @@ class AgentParts:
             resources_for=self.allocatable.resources_for,
             finished_pod=self.registry.finished_pod,
             pod_resized=self.allocatable.retry_resizes,
+            why_unseen=self.health.why_unseen,
             wait_for_lease=lease.wait_until_held,
             wait_for_long_lease=self._wait_for_long_lease,
             runtime_handler=self.api.runtime_handler,
@@ -381,7 +391,7 @@ class AgentParts:
                 self.disk_monitor.condition(self.clock.wall_ns()),
                 *self.rebooter.conditions(self.clock.wall_ns()),
                 self.drbd_support.condition(self.clock.wall_ns()),
-                *self.crash_loops.conditions(self.clock.wall_ns()),
+                *self.health.conditions(self.clock.wall_ns()),
                 *(self.node_views.actor.conditions(self.clock.wall_ns()) if self.node_views.actor else ()),
             ],
             self.images.report,

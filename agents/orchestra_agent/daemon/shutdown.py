@@ -97,12 +97,7 @@ class AgentShutdown:
             await self._stop_csi_users(self.settings.exit_grace_seconds)
             await self.registry.stop_all(self.settings.exit_grace_seconds)
             return True
-        await self._flush()
-        # The spawner sends the death notice only if a container is running. It then keeps that RPC open until
-        # a new agent has started, to show that the node is alive.
-        spawner_stays_connected = self.death_notice.stays_open and self._is_any_running()
-        # `attended` tells the master to expect that RPC, and to treat the node as unreachable if it breaks.
-        await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=spawner_stays_connected)
+        await self.leave_pods_running()
         if len(self.registry):
             log.warning(
                 "the agent stops, its pods keep running: the next agent of this data directory takes them "
@@ -110,6 +105,15 @@ class AgentShutdown:
                 pods=len(self.registry), wait_s=RESTART_SECONDS,
             )  # fmt: skip
         return False
+
+    async def leave_pods_running(self) -> None:
+        """Asks the master to wait for the next agent."""
+        await self._flush()
+        # The spawner sends the death notice only if a container is running. It then keeps that RPC open until
+        # a new agent has started, to show that the node is alive.
+        spawner_stays_connected = self.death_notice.stays_open and self._is_any_running()
+        # `attended` tells the master to expect that RPC, and to treat the node as unreachable if it breaks.
+        await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=spawner_stays_connected)
 
     async def _shut_node_down(self) -> None:
         """Moves the pods to other nodes as far as time allows, and then stops the remaining pods."""

@@ -1,6 +1,7 @@
 """The agent's supervision tree. Actors start in the order of this file, and stop in the opposite order.
 
-An `OnDemand` entry stays dormant until its feature is first used.
+An `OnDemand` entry stays dormant until its feature is first used. An actor is `vital` if the node must
+get no more pods without it.
 """
 
 import asyncio
@@ -40,7 +41,7 @@ async def start_tree(
 ) -> None:
     """Starts all actors under `parts.root`, and takes over what the previous agent has left."""
     start = parts.root.start
-    start("crash-loops", parts.crash_loops)
+    start("health", parts.health)
     if any((parts.settings.data_dir / FAULTS_FOLDER).glob("*")):
         parts.faults.needed.set()
     start("faults", parts.faults)
@@ -51,7 +52,7 @@ async def start_tree(
     start("resource-claims", parts.devices.claims)
     start("csi", parts.csi)
     start("pod-certificates", parts.pod_certificates)
-    start("long-lease", parts.long_lease)
+    start("long-lease", parts.long_lease, vital=True)
     start("kept-logs", parts.kept_logs)
     start("docker-sockets", parts.docker_sockets)
     start("node-views", parts.node_views)
@@ -69,20 +70,20 @@ async def start_tree(
     start("proxy", parts.ingress)
     start("vpn", parts.vpn)
     start("published-ports", parts.published_ports)
-    start("address", reactions.AddressFollower(parts, stored.address))
+    start("address", reactions.AddressFollower(parts, stored.address), vital=True)
     start("address-change", parts.address_change.run)
     # It fails when the spawner has died, and the agent then exits too.
     start("exits", partial(reactions.pass_on_exits, parts), restart=False)
-    start("lease", parts.lease.run)
+    start("lease", parts.lease.run, vital=True)
     start("death-notice", death_notice.run)
-    start("name", partial(reactions.stop_if_displaced, parts))
+    start("name", partial(reactions.stop_if_displaced, parts), vital=True)
 
     # Without the static pods, the agent would remove their mirror pods when the master sends them.
     await parts.static_pods.sync()
     start("static", parts.static_pods.run)
-    start("session", parts.session.run)
+    start("session", parts.session.run, vital=True)
     start("masters", partial(parts.identity.remember_masters, parts.session.registration))
-    start("identity", partial(parts.identity.run, parts.session, renew_tokens=parts.tokens.renew))
+    start("identity", partial(parts.identity.run, parts.session, renew_tokens=parts.tokens.renew), vital=True)
     start("plugins", parts.plugins)
     start("cdi-specs", parts.devices.follow_cdi_specs)
     start("volumes", parts.provisioner.run)
@@ -98,7 +99,7 @@ async def start_tree(
     start("scale-to-zero", parts.waker)
     start("traffic-probes", parts.traffic_probes)
     start("loads", parts.loads)
-    start("pressure", parts.evictions.run)
+    start("pressure", parts.evictions.run, vital=True)
     if parts.settings.reboot_command:
         start("reboots", parts.rebooter.run)
     if parts.settings.metrics_listen:
@@ -140,13 +141,13 @@ def _network(parts: AgentParts) -> Branch:
     start("health", network.health_ports.run)
     start("mesh", parts.mesh.node)
     start("component-metrics", parts.component_metrics)
-    start("policies", network.policies.enforcer)
+    start("policies", network.policies.enforcer, vital=True)
     if is_rootless:
         from orchestra_agent.network.rootless.setup import supervise_holder
 
         start("namespace-holder", supervise_holder)
     start("compose-networks", parts.compose_networks)
-    start_with_layout("rules", network.pods.rules.run)
+    start("rules", partial(network.run_with_layout, network.pods.rules.run), vital=True)
     start_with_layout("peers", network.routes.watch_kernel)
     start_with_layout("probes", network.routes.check_paths)
     start_with_layout("paths", network.routes.apply_check_results)

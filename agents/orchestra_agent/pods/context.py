@@ -106,6 +106,8 @@ class WorkerContext:
     pressure_conditions: Callable[[], set[str]] = set
     # Called when a pod's allocated resources have changed, which may make room for another pod's resize.
     pod_resized: Callable[[], None] = lambda: None
+    # Takes a pod's uid. Returns why the agent would not notice the end of its containers, or "".
+    why_unseen: Callable[[str], str] = lambda uid: ""
     # Waits until the node holds its lease.
     wait_for_lease: Callable[[], Awaitable[None]] = _do_nothing
     # Waits until the node's long lease covers the pod with this uid.

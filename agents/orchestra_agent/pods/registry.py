@@ -162,6 +162,10 @@ class PodRegistry(Branch):
         """Returns the uids of all pods on this node. It may be called from any thread."""
         return set(self._task_names)
 
+    def uids_of_actors(self, names: Container[str]) -> set[str]:
+        """Returns the uids of the pods whose workers have these names in the supervision tree."""
+        return {uid for uid, name in self._task_names.items() if name in names}
+
     def add(self, worker: PodWorker) -> PodWorker:
         """Adds a pod and starts its worker."""
         self._workers[worker.uid] = self._active[worker.uid] = worker

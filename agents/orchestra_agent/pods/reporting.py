@@ -55,9 +55,11 @@ class StatusReporter:
         `finished` tells the master that the pod's processes have ended and its resources are released, so
         that a deleted pod can be removed from the API.
         """
-        # In Orchestra, a container's status also lists its listening ports. They can differ from the spec's.
-        facts = StatusFacts(self._context.node.address, self._network.ports)
         meta = self.pod.metadata
+        # In Orchestra, a container's status also lists its listening ports. They can differ from the spec's.
+        facts = StatusFacts(
+            self._context.node.address, self._network.ports, self._context.why_unseen(meta.uid)
+        )
         before = self._status
         self._status = status_of(self._state, self.pod, facts, before, self._context.clock.wall_ns())
         OPERATIONS.count_terminations(before, self._status)

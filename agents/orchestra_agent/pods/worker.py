@@ -239,7 +239,7 @@ class PodWorker(MessageActor[Message]):
             return
         if isinstance(message, AddressChanged):
             self._runner.address_changed()
-            self._report()
+            self.report()
             return
         if self._devices is not None and isinstance(message, (events.Exited, events.StartFailed)):
             self._spawn(self._devices.run_ended(message.container, message.run))
@@ -333,7 +333,7 @@ class PodWorker(MessageActor[Message]):
             # The master has marked the pod as not ready while it could not reach this node.
             or is_marked_node_lost(pod)
         ):
-            self._report()
+            self.report()
 
     def _apply_requests(self, old: core.Pod) -> None:
         """Acts on the annotations that stop, pause, restart and signal containers."""
@@ -371,7 +371,7 @@ class PodWorker(MessageActor[Message]):
         self._runner.pod = self._volumes.pod = self.resizer.allocated()
         self._spawn(self._volumes.refresh())
         self._save_checkpoint()
-        self._report()
+        self.report()
 
     async def _adopt_host_folders(self) -> None:
         if (data := self._volumes.data) is not None:
@@ -422,7 +422,7 @@ class PodWorker(MessageActor[Message]):
     def _carry_out_one(self, instruction: instructions.Instruction) -> None:
         match instruction:
             case instructions.ReportStatus():
-                self._report()
+                self.report()
             case instructions.StartContainer():
                 self._spawn(self._start_container(instruction))
             case instructions.OpenSandbox():
@@ -544,9 +544,10 @@ class PodWorker(MessageActor[Message]):
     def report_device_health(self) -> None:
         """Reports the pod's status if the health of its devices has changed."""
         if self._status.has_new_device_health():
-            self._report()
+            self.report()
 
-    def _report(self) -> None:
+    def report(self) -> None:
+        """Reports the pod's status, unless the pod is being removed."""
         if not self._finished:
             self._note_running()
             self._status.send()

@@ -56,7 +56,6 @@ from orchestra_agent.runtime.contract import (
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 from orchestra_agent.runtime.spawner.linux.syscalls import owns_mounts
-from orchestra_agent.runtime.spawner.server import lease
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import replies, request_parts, requests
@@ -69,6 +68,8 @@ log = get_logger("agent.runtime")
 _START_TIMEOUT_S = 120.0
 # The timeout of a start that may copy an image's files into volumes, which can be gigabytes on an SD card.
 _POPULATING_START_TIMEOUT_S = 900.0
+# Only this text tells a spawner's refusal of a start from other errors with EPERM.
+_LEASE_OVER = "the pod's lease is over: it may run elsewhere by now"
 
 
 class LocalRuntime:
@@ -308,8 +309,8 @@ class LocalRuntime:
             self._client.post("kill", container=spec.container)
             raise
         except RuntimeFailure as error:
-            if str(error).endswith(lease.OVER_MESSAGE):
-                raise LeaseOver(lease.OVER_MESSAGE) from None
+            if str(error).endswith(_LEASE_OVER):
+                raise LeaseOver(_LEASE_OVER) from None
             raise
         return RunningContainer(reply["pid"], reply["started_ns"], user=tuple(reply["user"]))
 

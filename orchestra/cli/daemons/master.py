@@ -4,6 +4,7 @@ Its flags may also come from environment variables and from a file, which SIGHUP
 """
 
 import asyncio
+import os
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -29,9 +30,10 @@ def run_master_command(session: Session) -> int:
     """Runs a master until it is stopped. Returns the exit code."""
     if session.arguments:
         raise UsageError(f"master takes no arguments, got {session.arguments[0]!r}")
+    environment = dict(os.environ)
     sources = FlagSources("master", FLAGS, session.options, session.given_flags)
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
-    from orchestra.aio.lifetime import run_until_stopped
+    from orchestra.aio.lifetime import restarting_process, run_until_stopped
     from orchestra.base.system import private_paths
     from orchestra.master.run import run_master
 
@@ -47,7 +49,7 @@ def run_master_command(session: Session) -> int:
     async def main(stop: asyncio.Event) -> int:
         async with config.reloading() as reloader:
             if not initial_settings.follows_address:
-                await run_master(config.live, stop, [reloader], accept_faults)
+                await run_master(config.live, stop, [reloader], accept_faults, escalation)
                 return 0
             from orchestra.aio.waiting import spawn_restarting
             from orchestra.cli.daemons.address_following import stop_when_address_changes
@@ -55,12 +57,13 @@ def run_master_command(session: Session) -> int:
             addresses = config.options.advertise, initial_settings.advertise
             watcher = spawn_restarting(partial(stop_when_address_changes, *addresses, stop), "address")
             try:
-                await run_master(config.live, stop, [reloader], accept_faults)
+                await run_master(config.live, stop, [reloader], accept_faults, escalation)
                 return _ADDRESS_CHANGED if watcher.done() else 0
             finally:
                 watcher.cancel()
 
-    return run_until_stopped(main, with_parent=config.options.with_parent)
+    with restarting_process(environment) as escalation:
+        return run_until_stopped(main, with_parent=config.options.with_parent)
 
 
 def _accept_faults(parts: "MasterParts", *, with_parent: bool) -> None:

@@ -92,6 +92,6 @@ class ControllerGroup:
     def start(self, supervisor: Supervisor) -> None:
         supervisor.start("aggregated-apis", self.apis.run)
         for name, dormant in self.dormant.items():
-            supervisor.start(f"controller/{name}", dormant)
+            supervisor.start(f"controller/{name}", dormant, vital=True)
         for controller in self.controllers:
-            supervisor.start(f"controller/{controller.name}", controller)
+            supervisor.start(f"controller/{controller.name}", controller, vital=True)

@@ -134,7 +134,7 @@ class Scheduler(Actor):
         self._binder = Binder(self._objects, cache, self._preemptor, self.space, self._recorder, self._clock)
 
     def start(self, supervisor: Supervisor) -> None:
-        supervisor.start("scheduler", self)
+        supervisor.start("scheduler", self, vital=True)
         supervisor.start("home-records", self.home.records.run)
         supervisor.start("home-labels", self.home.label_nodes)
         supervisor.start("nearest-nodes", self._nearest.run)

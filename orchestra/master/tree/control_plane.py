@@ -73,9 +73,9 @@ def start_standby(plane: FullControlPlane, supervisor: Supervisor) -> None:
     """Starts what keeps the caches warm. None of it writes to the store."""
     plane.volume_observer = declare_controllers(plane.controllers, plane.run_commands)
     plane.subscribe()
-    supervisor.start("image-tags", plane.hub.tags.run)
-    supervisor.start("informers", plane.informers.run)
-    supervisor.start("scheduler-view", plane.scheduler.follow)
+    supervisor.start("image-tags", plane.hub.tags.run, vital=True)
+    supervisor.start("informers", plane.informers.run, vital=True)
+    supervisor.start("scheduler-view", plane.scheduler.follow, vital=True)
 
 
 def start_term(

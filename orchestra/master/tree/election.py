@@ -5,12 +5,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from orchestra.aio.actor import Actor
-from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.supervisor import Escalated, Escalation, Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.members import Members
 from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import Clock
-from orchestra.base.errors import Unavailable
+from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.auth.certificates import Authority
 from orchestra.control.controllers.framework.settings import ControllerSettings
@@ -18,6 +18,7 @@ from orchestra.control.controllers.network.kubernetes_service import ApiEndpoint
 from orchestra.master.control_plane import AgentsEndpoint
 from orchestra.master.leader_handover import transfer_when_unreachable
 from orchestra.master.tree.control_plane import FullControlPlane, start_standby, start_term
+from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.pki.acme_settings import AcmeSettings
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import LeaderElection, LeaderTerm
@@ -29,6 +30,8 @@ StartActors = Callable[[FullControlPlane, Supervisor], None]
 
 class LeaderRunner(Actor):
     """Runs a control plane in each term that this master wins.
+
+    If a vital actor of the control plane keeps crashing, the master steps down and builds a new one.
 
     Args:
         masters: returns the API addresses of all masters, which are sent to agents.
@@ -84,6 +87,7 @@ class LeaderRunner(Actor):
         self._set_cold = set_cold
         self._on_standby = on_standby
         self._on_term = on_term
+        self._escalation = Escalation()
         # Both are None while another master leads.
         self.control_plane: FullControlPlane | None = None
         self.supervisor: Supervisor | None = None
@@ -111,11 +115,13 @@ class LeaderRunner(Actor):
         """
         plane = self._new_plane()
         try:
-            async with Supervisor("control-plane", rng=self._rng) as supervisor:
+            async with Supervisor("control-plane", rng=self._rng, escalation=self._escalation) as supervisor:
                 start_standby(plane, supervisor)
                 self._on_standby(plane, supervisor)
                 supervisor.start("warming", partial(self._report_when_warm, plane))
-                await first_of(asyncio.wait((next_term,)), plane.needs_replacement.wait())
+                await first_of(
+                    asyncio.wait((next_term,)), plane.needs_replacement.wait(), self._wait_for_escalation()
+                )
                 if has_won := next_term.done():
                     await self._run_term(plane, supervisor, next_term.result())
         finally:
@@ -134,13 +140,28 @@ class LeaderRunner(Actor):
         self.control_plane = plane
         self.supervisor = supervisor
         try:
-            await first_of(term.over(), self._lead(plane, supervisor, term))
+            await first_of(term.over(), self._lead(plane, supervisor, term), self._step_down_on_escalation())
         except Unavailable as error:
             # The store refused a write because another master leads; the election reports it later.
             log.info("lost leadership during a write", master=self._name, why=error)
         finally:
             self.control_plane = self.supervisor = None
         log.info("stopped leading", master=self._name)
+
+    async def _wait_for_escalation(self) -> None:
+        try:
+            await self._escalation.wait()
+        except Escalated as error:
+            log.warning("replacing the control plane", master=self._name, why=error)
+
+    async def _step_down_on_escalation(self) -> None:
+        """The only master, or one on etcd, goes on leading with its new control plane."""
+        await self._wait_for_escalation()
+        if self._members is not None:
+            try:
+                await self._members.move_leader(api.MemberRequest())
+            except (ApiError, StoreUnavailable) as error:
+                log.info("could not transfer leadership", why=error)
 
     async def _lead(self, plane: FullControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
         await plane.catch_up(term)

@@ -1,4 +1,4 @@
-"""The actors that every master runs, whether or not it leads."""
+"""The actors that every master runs, whether or not it leads. Without a `vital` one it cannot serve."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -18,14 +18,14 @@ def start_access_actors(parts: MasterParts) -> None:
     """Starts what the first writes to the store depend on."""
     start = parts.supervisor.start
     gate = parts.backend.gate
-    start("credentials", gate.credential_cache.follow)
+    start("credentials", gate.credential_cache.follow, vital=True)
     start("provider-users", gate.provider_users.run)
-    start("roles", gate.authorizer.run)
+    start("roles", gate.authorizer.run, vital=True)
     # Ends the streaming calls whose callers have lost their credential or a permission.
-    start("streams", gate.run)
+    start("streams", gate.run, vital=True)
     # The nodes' Renew calls wait for the keys, and also report a jump of the clock.
     start("renewals", partial(follow_clock_jumps, parts.objects.clock, gate.keys.wake_waiters))
-    start("keys", gate.credential_cache.maintain_trust)
+    start("keys", gate.credential_cache.maintain_trust, vital=True)
     start("audit", gate.audit.run)
     start("changes", partial(parts.changes.run, parts.services.insight.report_timeline_entries))
     start("image-copies", parts.registry.replicate)
@@ -34,8 +34,8 @@ def start_access_actors(parts: MasterParts) -> None:
 
 def start_api_actors(parts: MasterParts) -> None:
     """Starts what the API depends on, before it listens."""
-    parts.supervisor.start("ranges", parts.network.follow)
-    parts.supervisor.start("definitions", parts.objects.crd_cache.run)
+    parts.supervisor.start("ranges", parts.network.follow, vital=True)
+    parts.supervisor.start("definitions", parts.objects.crd_cache.run, vital=True)
 
 
 async def start_member_actors(parts: MasterParts) -> None:
@@ -68,7 +68,7 @@ async def start_member_actors(parts: MasterParts) -> None:
 
     # Elections prefer other masters until this one has loaded the code and filled its caches.
     parts.backend.set_cold(True)
-    start("control-plane", OnDemand.at_once(control_plane))
+    start("control-plane", OnDemand.at_once(control_plane), vital=True)
 
 
 @asynccontextmanager

@@ -10,7 +10,8 @@ import pytest
 from orchestra.aio import supervisor
 from orchestra.aio.supervisor import ActorStatus
 from orchestra.client import Client
-from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
+from orchestra.objects.nodes.agent_failure import ACTORS_CRASHING
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 from orchestra_agent.agent import Agent
 from orchestra_agent.settings import AgentSettings
@@ -144,5 +145,14 @@ async def test_an_actor_that_keeps_crashing_is_a_problem_until_it_recovers(
             crashing = [(*each.ancestors, each.name) for each in report.actors if each.keeps_crashing]
             assert crashing == [("network", "health")]
 
+            # A pod is not ready while its worker is exhausted, but the node is.
+            monkeypatch.setattr(supervisor, "RESTART_INTENSITY", supervisor.CRASH_LOOP_COUNT)
+            uid = (await run_new_pod(client, "poisoned")).metadata.uid
+            for _ in range(supervisor.CRASH_LOOP_COUNT):
+                await crash_and_wait(agent, f"pods/pod/{uid}")
+            await until(lambda: client.get("pods", "default", "poisoned"), lambda found: not is_ready(found))
+            assert is_ready(await client.get("nodes", "", "n1"))
+
             monkeypatch.setattr(supervisor, "HEALTHY_SECONDS", 0.0)
             await until(has_condition, lambda found: not found)
+            await until(lambda: client.get("pods", "default", "poisoned"), is_ready)

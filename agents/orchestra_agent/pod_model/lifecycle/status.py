@@ -60,6 +60,8 @@ class StatusFacts:
     address: str
     # By container name: each declared port, with the port on which the container really listens for it.
     ports: Mapping[str, Sequence[HostPort]]
+    # Why the agent would not notice the end of the containers, or "". They are then not reported as ready.
+    why_unseen: str = ""
 
 
 def phase_of(state: PodState) -> str:
@@ -119,7 +121,7 @@ def status_of(
         # the pod's own reason.
         _add_container_statuses(state, pod, facts, status)
         fill_pod_totals(status, state, pod)
-    _add_conditions(state, pod, status, previous, now_ns)
+    _add_conditions(state, pod, facts, status, previous, now_ns)
     return status
 
 
@@ -162,7 +164,7 @@ def _container_status(
     ready = (
         container.succeeded
         if container.plan.is_regular_init
-        else container.ready and not container.plan.is_ephemeral
+        else container.ready and not (container.plan.is_ephemeral or facts.why_unseen)
     )
     status = core.ContainerStatus(
         name=name,
@@ -281,7 +283,12 @@ def _terminated_state(termination: Termination, newest_id: str) -> core.Containe
 
 
 def _add_conditions(
-    state: PodState, pod: core.Pod, status: core.PodStatus, previous: core.PodStatus, now_ns: int
+    state: PodState,
+    pod: core.Pod,
+    facts: StatusFacts,
+    status: core.PodStatus,
+    previous: core.PodStatus,
+    now_ns: int,
 ) -> None:
     """Adds the conditions that the agent owns to `status`, and copies all others from the pod."""
     previous_conditions = {condition.type: condition for condition in previous.conditions}
@@ -329,6 +336,10 @@ def _add_conditions(
         reason = _FINISHED_REASONS[status.phase]
         add_condition("Ready", False, reason)
         add_condition("ContainersReady", False, reason)
+    elif facts.why_unseen:
+        message = f"the node cannot see the pod's containers: {facts.why_unseen}"
+        add_condition("Ready", False, "ContainerStatusUnknown", message)
+        add_condition("ContainersReady", False, "ContainerStatusUnknown", message)
     else:
         app_and_sidecars = [
             *state.app_containers,

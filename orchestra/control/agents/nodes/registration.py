@@ -25,7 +25,7 @@ from orchestra.objects.names import (
     self_assigned_node_label,
 )
 from orchestra.objects.nodes import AGENT_LABELS, LEASE_NAMESPACE
-from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
+from orchestra.objects.nodes.agent_failure import ACTORS_CRASHING, AGENT_FAILING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
@@ -46,7 +46,7 @@ LABEL_OS: Final = "kubernetes.io/os"
 # Lists the extended resources that the agent has declared, so that they can be removed later.
 ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
 # These conditions exist only while an agent's reports have them.
-_PASSING_CONDITIONS: Final = {ACTORS_CRASHING, OLD_FILE_VIEW, OPEN_POD_PORTS, PORTS_CLOSED}
+_PASSING_CONDITIONS: Final = {ACTORS_CRASHING, AGENT_FAILING, OLD_FILE_VIEW, OPEN_POD_PORTS, PORTS_CLOSED}
 # The Node conditions that agents may set. Only the node lifecycle controller sets Ready.
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",

@@ -12,7 +12,7 @@ from orchestra.base.versions import UPGRADE_ADVICE
 from orchestra.features.diagnosis.model.paths import path_findings, send_only_nodes
 from orchestra.objects.findings.finding import DUPLICATE_MACHINE_ID_REMEDY, Finding, abbreviate_names
 from orchestra.objects.network.sites import SITE_LABEL
-from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
+from orchestra.objects.nodes.agent_failure import ACTORS_CRASHING, SPAWNER_UNRESPONSIVE, VITAL_ACTOR_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_of_service
 from orchestra.objects.pods.isolation import NAMESPACES_DENIED, NO_IMAGES_LABEL, OLD_FILE_VIEW
@@ -55,6 +55,13 @@ _CONDITIONS: Final = {
         "correct its manifest there, or remove the obstacle and restart that agent",
     ),
 }
+# The remedy for each reason with which a connected agent says that its node is not ready.
+_AGENT_FAILURES: Final = {
+    SPAWNER_UNRESPONSIVE: (
+        "read `dmesg` there; after three minutes, the agent replaces the spawner and restarts the pods"
+    ),
+    VITAL_ACTOR_CRASHING: _CONDITIONS[ACTORS_CRASHING, "True"][1],
+}
 # The conditions that list pods which lack a protection until they are replaced: a finding's id and problem.
 _OUTDATED_PODS: Final = {
     OLD_FILE_VIEW: (
@@ -93,10 +100,11 @@ def node_findings(nodes: Sequence[core.Node], absent: Collection[str] | None = N
     if too_old := [node.metadata.name for node in filter(has_too_old_agent, nodes)]:
         problem = f"{_nodes_are(too_old)} refused, because the agent there is too old for the masters"
         yield Finding(problem, UPGRADE_ADVICE, is_fatal=len(too_old) == len(nodes), id="node/too-old")
+    yield from _failing_agent_findings(nodes)
     not_ready = [
         node.metadata.name
         for node in nodes
-        if not (_is_ready(node) or is_site_cut_off(node) or has_too_old_agent(node))
+        if not (_is_ready(node) or is_site_cut_off(node) or has_too_old_agent(node) or _own_failure(node))
     ]
     # Nodes that can send but not receive: a ready node reports that it gets their probes, but that its own
     # probes to them get no reply.
@@ -127,7 +135,7 @@ def node_findings(nodes: Sequence[core.Node], absent: Collection[str] | None = N
         yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, is_fatal=False, is_quiet=True)
     yield from _no_images_findings(ready)
     yield from _outdated_pod_findings(nodes)
-    yield from _condition_findings(ready)
+    yield from _condition_findings([node for node in nodes if _is_ready(node) or _own_failure(node)])
     if absent is not None:
         yield from path_findings(ready, absent)
     yield from _machine_id_findings(ready)
@@ -161,6 +169,23 @@ def disk_findings(disks: Iterable[DiskUsage]) -> Iterator[Finding]:
                 is_fatal=False,
                 id=disk.problem_id,
             )
+
+
+def _own_failure(node: core.Node) -> core.NodeCondition | None:
+    """Returns the Ready condition if the node's agent has made it false."""
+    conditions = node.status.conditions
+    return next(
+        (each for each in conditions if each.type == "Ready" and each.reason in _AGENT_FAILURES), None
+    )
+
+
+def _failing_agent_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
+    failures = [(node.metadata.name, failure) for node in nodes if (failure := _own_failure(node))]
+    for reason, remedy in _AGENT_FAILURES.items():
+        if messages := {name: each.message for name, each in failures if each.reason == reason}:
+            names = list(messages)
+            problem = f"{_nodes_are(names)} not ready ({names[0]} says: {messages[names[0]]})"
+            yield Finding(problem, remedy, is_fatal=len(names) == len(nodes), id=f"node/{reason.lower()}")
 
 
 def _cut_off_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:

@@ -304,7 +304,8 @@ class Spawner(state.Serializable):
         # The request may have waited while this process was stopped.
         self._enforce_leases()
         if sandbox.lease_over:
-            raise PermissionError(errno.EPERM, lease.OVER_MESSAGE)
+            # The agent recognizes this text.
+            raise PermissionError(errno.EPERM, "the pod's lease is over: it may run elsewhere by now")
         target = request["beside"]
         if target and (target not in processes or processes[target].wait_status is not None):
             raise ProcessLookupError(errno.ESRCH, f"the target container does not run: {target}")

@@ -12,8 +12,6 @@ if TYPE_CHECKING:
 # CLOCK_BOOTTIME advances while the machine is suspended, but no timeout of epoll does. So the lease is
 # checked this often while a leased pod runs.
 _CHECK_S = 1.0
-# The agent recognizes the refusal of a start by this text.
-OVER_MESSAGE = "the pod's lease is over: it may run elsewhere by now"
 
 
 def remaining_s(until_ns: int) -> float:

@@ -4,6 +4,9 @@ A node is *lost* as soon as its session ends. It gets the `unreachable` taint, a
 The next steps follow each pod's `FailoverPolicy`: after a short grace the pod may be marked as replaceable,
 and when its toleration ends it is evicted.
 
+A connected node whose agent reports AgentFailing is not ready and gets no new pods. It is not lost: its pods
+may be running, and it still renews their leases.
+
 When most nodes are lost at once, the master or the network is probably at fault. The loss of at least 55 % of
 the nodes is a partial *disruption*, during which the pods of one node at a time are replaced. During a full
 one, such as a slow boot of the only node, nothing is evicted. Temporary replicas are still created after five
@@ -23,6 +26,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.failover import FailoverPolicy, tolerates
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
+from orchestra.objects.nodes.agent_failure import agent_failure
 from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.nodes.reboots import is_rebooting
@@ -248,6 +252,11 @@ def _condition(observed: NodeObserved, wall_ns: int) -> core.NodeCondition | Non
     if observed.agent is AgentState.AWAITED:
         return None
     status, reason, message = _CONDITIONS[observed.agent]
+    failure = agent_failure(observed.node)
+    if observed.agent is AgentState.CONNECTED and failure is not None:
+        status = "False"
+        reason = failure.reason
+        message = failure.message
     if observed.agent is AgentState.RESTARTING and observed.refusal:
         reason = AGENT_TOO_OLD
         message = observed.refusal
@@ -293,6 +302,8 @@ def _taints(observed: NodeObserved, wall_ns: int) -> tuple[core.Taint, ...] | No
     elif observed.agent is AgentState.AWAITED:
         # The present taints stay until the agent connects or is lost.
         wanted += [(t.key, t.effect) for t in spec.taints if t.key in (NOT_READY_TAINT, UNREACHABLE_TAINT)]
+    elif agent_failure(observed.node):
+        wanted.append((NOT_READY_TAINT, NO_SCHEDULE))
     present = {(t.key, t.effect): t for t in spec.taints if t.key in MANAGED_TAINTS}
     if set(present) == set(wanted):
         return None

@@ -8,6 +8,7 @@ from orchestra.control.controllers.node.plans import lifecycle as plans
 from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disruption, NodeObserved, NodePlan
 from orchestra.control.controllers.plans.failover import FailoverPolicy
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
+from orchestra.objects.nodes.agent_failure import AGENT_FAILING
 from orchestra.objects.nodes.reboots import FAILED, REBOOTING, Reboot, write_reboot
 from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
 from orchestra.objects.pods.fencing import AT_MOST_ONE
@@ -78,6 +79,21 @@ def planned(observed: NodeObserved, now: int = 10 * S) -> NodePlan:
 )  # fmt: skip
 def test_disruption(total: int, lost: int, expected: Disruption) -> None:
     assert plans.disruption_of(total, lost) is expected
+
+
+def test_a_failing_agents_node_is_not_ready_but_keeps_its_pods() -> None:
+    failing = node()
+    failing.status.conditions.add(type=AGENT_FAILING, status="True", reason="Hung", message="it hangs")
+    leased = pod()
+    leased.metadata.annotations[AT_MOST_ONE] = "true"
+    plan = planned(observe(AgentState.CONNECTED, leased, of=failing), 9000 * S)
+    assert (plan.condition.status, plan.condition.reason, plan.condition.message) == (
+        "False",
+        "Hung",
+        "it hangs",
+    )
+    assert [(each.key, each.effect) for each in plan.taints] == [(NOT_READY_TAINT, "NoSchedule")]
+    assert (plan.evict, plan.replaceable) == ((), ())
 
 
 @pytest.mark.parametrize("agent", [AgentState.SHUTTING_DOWN, AgentState.LOST])
