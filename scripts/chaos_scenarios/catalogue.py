@@ -11,7 +11,8 @@ from scripts.chaos_scenarios import (
     reboots,
     registry,
     services,
+    spawners,
 )
 
-_MODULES = (kills, partitions, pulls, disks, members, agents, backups, reboots, registry, services)
+_MODULES = (kills, partitions, pulls, disks, members, agents, backups, reboots, registry, services, spawners)
 SCENARIOS = {each.name: each for module in _MODULES for each in module.SCENARIOS}

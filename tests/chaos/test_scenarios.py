@@ -70,7 +70,8 @@ def test_everything_that_was_promised_holds(scenario: str) -> None:
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(
-    ("scenario", "faults"), [("agent-killed-often", 10), ("rules-interrupted", 4), ("services-cut-off", 1)]
+    ("scenario", "faults"),
+    [("agent-killed-often", 10), ("rules-interrupted", 4), ("services-cut-off", 1), ("spawner-stopped", 3)],
 )
 def test_pods_and_services_outlast_the_faults_of_their_node(scenario: str, faults: int) -> None:
     """A few times here; a hundred times and more: ./scripts/chaos agent-killed-often --seconds 200."""
