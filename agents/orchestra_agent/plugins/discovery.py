@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.actor import Actor, Factory, OnDemand
 from orchestra.aio.supervisor import Branch
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.log import get_logger
 from orchestra_agent.node.folder_watch import FolderWatch
 from orchestra_agent.node.kubelet_root import KubeletRoot
@@ -115,7 +116,5 @@ async def _wait_for_entry(folder: Path) -> None:
         except OSError:
             poll_seconds = _POLL_SECONDS
         while not (folder.is_dir() and os.listdir(folder)):
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(poll_seconds):
-                    await changed.wait()
+            await wait_until_set(changed, poll_seconds)
             changed.clear()

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.actor import Factory, OnDemand
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.loading import import_in_thread
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import CDI_FOLDERS
@@ -179,9 +180,7 @@ class NodeDevices:
                     report(reported)
             else:
                 return is_wanted()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(backoff.next_ms() / 1000):
-                    await change.wait()
+            await wait_until_set(change, backoff.next_ms() / 1000)
         return False
 
     async def release_others(self) -> None:

@@ -19,6 +19,7 @@ from orchestra.aio.actor import Actor
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.pb import plugin_registration_pb2 as pb
@@ -99,9 +100,7 @@ class PluginRegistrar(Actor):
                     sockets, folders = scan(self._root.path / "plugins_registry")
                     is_watched = self._watch(folders)
                     self._reconcile(sockets, tasks)
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(None if is_watched else _POLL_SECONDS):
-                            await self._changed.wait()
+                    await wait_until_set(self._changed, None if is_watched else _POLL_SECONDS)
         finally:
             self._watch([])
             self._registrations.clear()
@@ -144,9 +143,7 @@ class PluginRegistrar(Actor):
                 if str(error) != logged:
                     logged = str(error)
                     _log_failure(socket, error)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(backoff.next_ms() / 1000):
-                        await removed.wait()
+                await wait_until_set(removed, backoff.next_ms() / 1000)
             else:
                 log.info("registered a plugin", type=plugin.type, name=plugin.name)
                 await removed.wait()

@@ -9,7 +9,6 @@ each volume's directory through an environment variable.
 """
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -17,6 +16,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from orchestra.aio.actor import OnDemand
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.references import volume_and_env_references
 from orchestra.pb import core
@@ -287,9 +287,7 @@ class PodVolumes:
                 if not (repeat_on_change and self._changed.is_set()):
                     return not self._closed
                 continue
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(backoff.next_ms() / 1000):
-                    await self._changed.wait()
+            await wait_until_set(self._changed, backoff.next_ms() / 1000)
         return False
 
     def _prepare(self) -> None:

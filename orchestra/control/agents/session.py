@@ -5,13 +5,13 @@ reports to the API.
 """
 
 import asyncio
-import contextlib
 import contextvars
 from collections.abc import Callable
 
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.waiting import wait_until_set
 from orchestra.control.agents.delivery.outbox import Outbox
 from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
 from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE
@@ -206,7 +206,5 @@ class AgentSession:
         """Waits for the session to end, for at most the given time. Returns whether it has ended."""
         if not self._is_over:
             self._ended = self._ended or asyncio.Event()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(within_seconds):
-                    await self._ended.wait()
+            await wait_until_set(self._ended, within_seconds)
         return self._is_over

@@ -9,7 +9,6 @@ let any node obtain the restricted labels of any shape.
 """
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import iterate_time_sliced
+from orchestra.aio.waiting import wait_until_set
 from orchestra.apiserver.authors import controller_author, writing_as
 from orchestra.apiserver.recorder import EventType
 from orchestra.apiserver.verbs.evicting import EVICTION_API_CAUSE
@@ -167,9 +167,7 @@ class NodeAutoscaler:
                     await asyncio.sleep(backoff.next_ms() / 1000)
                     continue
                 backoff.reset()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_POLL_SECONDS if is_busy else None):
-                        await self._changed.wait()
+                await wait_until_set(self._changed, _POLL_SECONDS if is_busy else None)
         finally:
             for unsubscribe in subscriptions:
                 unsubscribe()

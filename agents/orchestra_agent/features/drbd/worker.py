@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.waiting import in_daemon_thread
+from orchestra.aio.waiting import in_daemon_thread, wait_until_set
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
@@ -117,9 +117,7 @@ class DrbdWorker:
                 timeout = self._backoff.next_ms() / 1000
             else:
                 timeout = _OVERWRITTEN_POLL_SECONDS if self._keeps_overwritten else None
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(timeout):
-                    await self._changed.wait()
+            await wait_until_set(self._changed, timeout)
 
     async def _load(self) -> None:
         """Finds out what an earlier agent process has left."""

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.actor import Actor
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.features.ingress.model.haproxy_program import HAProxyProgram, NoHAProxy, find_haproxy
 from orchestra.objects.pods.isolation import NAMESPACES
@@ -196,9 +197,7 @@ class IngressManager(Actor):
                     else:
                         pause = min(max((self._now() - self._starting_since) / 10, _FAST_TICK_S), _TICK_S)
                     self._confirm_to_vpn()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(pause if self.route_entries else None):
-                        await self._wake.wait()
+                await wait_until_set(self._wake, pause if self.route_entries else None)
 
     def _has_private_route(self, host: routes.Host) -> bool:
         return bool(private_sources(host, self._network.catalog.exposure.view))

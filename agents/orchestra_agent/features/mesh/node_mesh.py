@@ -14,7 +14,7 @@ from ipaddress import IPv4Address, IPv4Network, ip_interface
 from typing import Final
 
 from orchestra.aio.actor import Actor
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import in_thread, wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink, rtnetlink
 from orchestra.linux.ip import Ip
@@ -221,9 +221,7 @@ class NodeMesh(Actor):
 
     async def _repair(self) -> None:
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_RETRY_SECONDS if self.error else None):
-                    await self._repair_needed.wait()
+            await wait_until_set(self._repair_needed, _RETRY_SECONDS if self.error else None)
             self._repair_needed.clear()
             async with self._lock:
                 await self._sync()
@@ -376,9 +374,7 @@ class NodeMesh(Actor):
                 finder = self._finder if self._socket is not None else None
                 now = time.monotonic()
                 seconds = finder.next_step_at(now) - now if finder is not None else None
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(seconds):
-                        await self._step_needed.wait()
+                await wait_until_set(self._step_needed, seconds)
                 # A reply has usually postponed the repetition of its probe meanwhile.
                 if finder is None or finder.is_step_due(time.monotonic()):
                     break

@@ -4,12 +4,12 @@ A pod without a readiness probe is ready before it listens, and would refuse the
 """
 
 import asyncio
-import contextlib
 import errno
 import socket
 from collections.abc import Callable, Collection
 from typing import Final
 
+from orchestra.aio.waiting import wait_until_set
 from orchestra_agent.network.kernel import netns
 
 # The shortest and the longest pause between two probes.
@@ -68,8 +68,6 @@ async def _wait_until_writable(probe: socket.socket, timeout_s: float) -> None:
     ready = asyncio.Event()
     loop.add_writer(probe.fileno(), ready.set)
     try:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await ready.wait()
+        await wait_until_set(ready, timeout_s)
     finally:
         loop.remove_writer(probe.fileno())

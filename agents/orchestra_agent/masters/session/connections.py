@@ -20,7 +20,7 @@ from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.aio.rpc.limits import AGENT_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.rpc.services import stub as stub_of
-from orchestra.aio.waiting import spawn
+from orchestra.aio.waiting import spawn, wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_choice import MasterChooser
@@ -193,9 +193,9 @@ class MasterDialer:
         """
         masters = self._masters
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_MASTERS_SECONDS if masters.unreachable or leader else None):
-                    await self._probe_requested.wait()
+            await wait_until_set(
+                self._probe_requested, RETRY_MASTERS_SECONDS if masters.unreachable or leader else None
+            )
             is_probe = self._probe_requested.is_set()
             self._probe_requested.clear()
             addresses = sorted(set(masters.announced) - {current} if is_probe else masters.unreachable)
@@ -263,9 +263,7 @@ class MasterDialer:
 
     async def _close_retired_later(self, exit_stack: contextlib.AsyncExitStack) -> None:
         async with exit_stack:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_RETIRED_SECONDS_MAX):
-                    await self._session_accepted.wait()
+            await wait_until_set(self._session_accepted, _RETIRED_SECONDS_MAX)
 
     def close_retired(self) -> None:
         """Closes the retired connections. Call it when the leader has accepted a new session."""

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.metadata import LOST_MASTER, RELAY_VIA_FOLLOWER, WANTS_RELAY
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.connections import (
@@ -178,9 +179,7 @@ class MasterSession:
             returns_long_lease=returns_long_lease,
         )
         self._requests.wake.set()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(GOODBYE_TIMEOUT_S):
-                await self._said_goodbye.wait()
+        await wait_until_set(self._said_goodbye, GOODBYE_TIMEOUT_S)
 
     async def run(self) -> None:
         """Opens one stream after another, until `say_goodbye` has been delivered."""

@@ -18,7 +18,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.waiting import in_thread, wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.linux.ip import Ip
 from orchestra.linux.rtnetlink import family_of
@@ -224,9 +224,7 @@ class FirewallMonitor:
         last_result = ""
         while True:
             await self._audit_incoming_rules(layout_lock)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_POLL_SECONDS):
-                    await self._check_needed.wait()
+            await wait_until_set(self._check_needed, _POLL_SECONDS)
             if self._firewalld_error and asyncio.get_running_loop().time() >= self._firewalld_retry_at:
                 self._check_needed.set()
             previous_fingerprint = fingerprint

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.waiting import first_of, in_thread
+from orchestra.aio.waiting import first_of, in_thread, wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink, rtnetlink
 from orchestra.linux.rtnetlink import Rtnetlink
@@ -221,9 +221,7 @@ class NodeRoutes:
                     await self.sync(self._pods.layout)
                 self._on_change()
                 await asyncio.sleep(_SYNC_INTERVAL_SECONDS)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_RETRY_SECONDS if self.state.error else None):
-                        await self._sync_needed.wait()
+                await wait_until_set(self._sync_needed, _RETRY_SECONDS if self.state.error else None)
                 # A sync delays the network setup of new pods. So if many are starting, wait briefly for them.
                 await self._pods.wait_for_starts()
 

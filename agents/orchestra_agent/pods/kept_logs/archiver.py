@@ -6,13 +6,13 @@ remove their files, the node asks the leader about its namespaces at intervals.
 """
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
 from orchestra.aio.actor import Actor
 from orchestra.aio.rpc.contract import CallError
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.clock import Clock
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -107,9 +107,7 @@ class LogArchiver(Actor):
             self._reported_namespaces = set()
             entries = await self.trim()
             seconds = await self._check_namespaces(entries) if entries else None
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
-                    await self.check_due.wait()
+            await wait_until_set(self.check_due, seconds)
 
     async def _check_namespaces(self, entries: list[Entry]) -> float:
         """Removes the entries whose namespaces have ended. Returns the seconds until the next check."""

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.static_pods import is_ingress_proxy, is_static
 from orchestra.pb import core
@@ -150,9 +151,7 @@ class StaticPodManager:
             while True:
                 self._changed.clear()
                 await self.sync()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(wait_s):
-                        await self._changed.wait()
+                await wait_until_set(self._changed, wait_s)
                 await asyncio.sleep(_BATCH_WAIT_S)
         finally:
             if watch is not None:

@@ -9,13 +9,12 @@ autoscaler.
 """
 
 import asyncio
-import contextlib
 import itertools
 from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.aio.waiting import spawn
+from orchestra.aio.waiting import spawn, wait_until_set
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.pb import agent_v1_pb2 as agent
@@ -124,9 +123,7 @@ class LoadResampler:
             session.outbox.send(agent.MasterMessage(load_query=query))
             resample.awaited.add(node)
         self._in_progress[id_] = resample
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(ANSWER_SECONDS):
-                await resample.is_complete.wait()
+        await wait_until_set(resample.is_complete, ANSWER_SECONDS)
         del self._in_progress[id_]
         # All answers are stored in one event loop iteration, so that no autoscaler sees only some of them.
         for node, answer in resample.answers.items():

@@ -6,7 +6,6 @@ rest up to date. When an object changes, a *pass* checks the watched slices that
 """
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
@@ -14,7 +13,7 @@ from itertools import chain
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.aio.waiting import spawn
+from orchestra.aio.waiting import spawn, wait_until_set
 from orchestra.apiserver.recorder import Recorder
 from orchestra.base.log import get_logger
 from orchestra.control.agents.feeds.policies import PolicyFeed
@@ -150,9 +149,7 @@ class SliceGuard:
     async def wait_until_checked(self) -> None:
         """Waits, for a limited time, until the watched slices have been checked against all changes."""
         if ended := self._next_pass if self._due else self._current_pass:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_WAIT_SECONDS):
-                    await ended.wait()
+            await wait_until_set(ended, _WAIT_SECONDS)
 
     def _stop(self) -> None:
         if self._task is not None:

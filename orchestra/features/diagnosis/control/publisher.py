@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.waiting import wait_until_set
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import InternalError, Unavailable
 from orchestra.base.units import NS_PER_SECOND
@@ -276,9 +277,7 @@ class OverviewPublisher:
                 self.now = self._clock.wall_ns() / NS_PER_SECOND
                 self._publish()
                 await self._throttle()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_TICK_SECONDS):
-                    await self.index.changed.wait()
+            await wait_until_set(self.index.changed, _TICK_SECONDS)
 
     async def _throttle(self) -> None:
         """Waits between two publications: briefly, or longer if the overview has used too much CPU time."""

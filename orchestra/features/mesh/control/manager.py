@@ -6,14 +6,13 @@ has been stored.
 """
 
 import asyncio
-import contextlib
 import contextvars
 from collections.abc import Awaitable, Callable
 from ipaddress import IPv4Network
 from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.aio.waiting import spawn
+from orchestra.aio.waiting import spawn, wait_until_set
 from orchestra.apiserver.authors import EXEMPT, writing_as
 from orchestra.base.errors import ApiError, PreconditionFailed, Unavailable
 from orchestra.base.log import get_logger
@@ -134,9 +133,7 @@ class MeshManager:
                 continue
             self.error = ""
             await asyncio.sleep(len(self.stored.members) * _PAUSE_SECONDS_PER_MEMBER)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(None if self.message is None else _CHECK_SECONDS):
-                    await self._wake.wait()
+            await wait_until_set(self._wake, None if self.message is None else _CHECK_SECONDS)
 
     async def _follow_credentials(self) -> None:
         """Watches the nodes' credentials, so that a revocation at any master removes the member at once."""

@@ -5,7 +5,6 @@ change increments `Gate.epoch`, which invalidates the callers that are cached on
 """
 
 import asyncio
-import contextlib
 import random
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -15,6 +14,7 @@ from orchestra.aio.batches import BATCH_SIZE
 from orchestra.aio.rpc.contract import Context, LocalAccess, Metadata
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.aio.rpc.status import code_of
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.errors import ApiError, TooManyRequests, Unavailable
 from orchestra.base.histogram import Histogram
 from orchestra.base.log import get_logger
@@ -370,9 +370,7 @@ class Gate:
         """Ends the streams whose callers have lost their credential or a right. It runs until cancelled."""
         while True:
             # The timeout is for credentials that expire.
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_RECHECK_SECONDS_MAX):
-                    await self._recheck_needed.wait()
+            await wait_until_set(self._recheck_needed, _RECHECK_SECONDS_MAX)
             self._recheck_needed.clear()
             recheck_all, self._recheck_all = self._recheck_all, False
             outdated, self._outdated_streams = self._outdated_streams, set()

@@ -1,7 +1,6 @@
 """The endpoints of Docker's API that a pod gets. Every other request is refused."""
 
 import asyncio
-import contextlib
 import os
 import re
 import time
@@ -11,6 +10,7 @@ from typing import Final
 
 import orchestra
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.errors import BadRequest, Forbidden, NotFound, TooManyRequests, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
@@ -197,9 +197,7 @@ class Endpoints:
                     yield encode(documents.event_message(event))
             if is_refused or 0 < until_ns < time.time_ns():
                 return
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_seconds_until(until_ns)):
-                    await changed.wait()
+            await wait_until_set(changed, _seconds_until(until_ns))
 
     # -- containers ------------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from orchestra.aio.rpc.contract import CallError, Channel, Tls
 from orchestra.aio.rpc.limits import AGENT_KEEPALIVE
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.errors import ApiError, Forbidden, Unavailable
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import docker_socket_v1_pb2 as pb
@@ -96,9 +97,7 @@ class ContainerFeed:
         """Returns the view. Raises: Forbidden, Unavailable."""
         self._is_wanted.set()
         if not self.view.is_known:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_FIRST_LIST_SECONDS):
-                    await self.changed.wait()
+            await wait_until_set(self.changed, _FIRST_LIST_SECONDS)
         if self.refusal:
             raise Forbidden(self.refusal)
         if not self.view.is_known:

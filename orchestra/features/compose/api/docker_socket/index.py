@@ -5,11 +5,11 @@ describes that namespace again.
 """
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.waiting import wait_until_set
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
 from orchestra.features.compose.api.docker_socket.descriptions import describe, workload_key
@@ -205,9 +205,7 @@ class ContainerIndex:
     async def wait_for_change(self, seen: asyncio.Event, seconds: float) -> None:
         """Waits for at most `seconds`. `seen` is what `changed` was at the caller's last read."""
         if not self._outdated:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
-                    await seen.wait()
+            await wait_until_set(seen, seconds)
 
 
 def _image_keys(containers: Iterable[IndexedContainer]) -> list[ImageKey]:

@@ -5,7 +5,6 @@ repeated if its leader dies before it has recorded the delivery.
 """
 
 import asyncio
-import contextlib
 import itertools
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
@@ -13,6 +12,7 @@ from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.aio.waiting import wait_until_set
 from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError
@@ -87,9 +87,7 @@ class Notifier:
                     surveyed_at = loop.time()
                     await self._survey(elapsed)
                 self._unsaved.set()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(interval):
-                        await self._changed.wait()
+                await wait_until_set(self._changed, interval)
 
     def _update_channels(self, tasks: Supervisor) -> None:
         wanted: dict[str, settings.Destination] = {}
