@@ -29,14 +29,14 @@ def _dns(netd: "NetdServer") -> "Part":
 
 
 def _proxy(netd: "NetdServer") -> "Part":
-    from orchestra_agent.network.userspace_proxy.server import ProxyServer
+    from orchestra_agent.network.netd.proxy_part import ProxyPart
 
     def create_gates(ports_of: "PortsOf") -> "Gates":
         from orchestra_agent.features.scale_to_zero.proxy_ports import SleepingPorts
 
         return SleepingPorts(netd.posts("waker").wake, ports_of)
 
-    return ProxyServer(netd.node, netd.catalog, create_gates=create_gates)
+    return ProxyPart(netd.node, netd.catalog, create_gates=create_gates)
 
 
 def _announcer(netd: "NetdServer") -> "Part":
@@ -68,6 +68,7 @@ def main() -> int:
 
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra.base import log
+    from orchestra_agent.daemon.background_log import logging_in_background
     from orchestra_agent.network.kernel import netns
     from orchestra_agent.network.netd.server import NetdServer
     from orchestra_agent.node import memory
@@ -85,8 +86,9 @@ def main() -> int:
 
     async def serve(stop: asyncio.Event) -> int:
         netd = NetdServer(node, node_tag, socket.socket(fileno=link_fd), loaders)
-        logging.getLogger().handlers[0].addFilter(netd.pass_to_agent)
-        await netd.run(predecessors, stop)
+        with logging_in_background():
+            logging.getLogger().handlers[0].addFilter(netd.pass_to_agent)
+            await netd.run(predecessors, stop)
         return 0
 
     return run_until_stopped(serve)

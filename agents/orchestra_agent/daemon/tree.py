@@ -129,7 +129,7 @@ def _network(parts: AgentParts) -> Branch:
     def start_with_layout(name: str, run: Callable[[], Awaitable[None]]) -> None:
         start(name, partial(network.run_with_layout, run))
 
-    start("netd", partial(parts.netd.run, partial(_wait_until_current, parts)))
+    start("netd", partial(parts.netd.run, partial(_wait_until_current, parts)), vital=True)
     start("dns-flows", network.pods.rules.delete_stale_dns_flows)
     if not is_rootless:
         announcer = partial(features.announcer, parts.settings.name, network, parts.reporter)

@@ -143,6 +143,7 @@ class NodeNetwork:
         self.policies.changed = listener.conditions_changed
         self.pods.on_port_guards = self._connect_port_guards
         self.pods.on_address = self._pod_address_changed
+        self.pods.wait_for_servers = netd.wait_for_handover
         why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
         # Whether other nodes reach the pods only through a VXLAN tunnel: either --network asks for that, or
         # a rootless agent's namespace has a tunnel (otherwise `tunnel_source` is None).

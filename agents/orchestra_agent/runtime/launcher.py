@@ -50,7 +50,8 @@ def spawner_program() -> list[str]:
     """
     root = str(_SPAWNER.parents[2])
     checksum = _source_checksum(str(_SPAWNER), zlib.crc32(os.fsencode(sys.base_prefix)))
-    return [sys.executable, "-I", "-S", "-X", "utf8", "-c", _BOOTSTRAP, root, f"{checksum:08x}"]
+    # Python ignores "-X netd". See `netd/processes.py` for its meaning.
+    return [sys.executable, "-I", "-S", "-X", "utf8", "-X", "netd", "-c", _BOOTSTRAP, root, f"{checksum:08x}"]
 
 
 def _source_checksum(package: str, checksum: int) -> int:

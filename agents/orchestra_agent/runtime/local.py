@@ -54,6 +54,7 @@ from orchestra_agent.runtime.contract import (
     VolumeMount,
 )
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
+from orchestra_agent.runtime.listening_sockets import OwnSockets
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 from orchestra_agent.runtime.spawner.linux.syscalls import owns_mounts
 
@@ -85,6 +86,9 @@ class LocalRuntime:
         self._cgroups = ControlGroups()
         # False for a spawner of 0.7.0 that could not be upgraded.
         self._knows_views = False
+        # Whether the spawner could not be upgraded. One of 0.7.0 holds only TCP sockets for the proxy, and
+        # takes no sockets for DNS.
+        self._is_outdated = False
         # Is called at the start of each container that needs later calls of `hide`.
         self.on_view: Callable[[], None] = lambda: None
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
@@ -172,6 +176,7 @@ class LocalRuntime:
             await self.close(stop=False)
         except RuntimeFailure as error:
             log.warning("the spawner could not be upgraded and keeps its older code", why=error)
+            self._is_outdated = True
             return self
         upgraded = await self.connect(data_dir)
         if upgraded is None:
@@ -498,6 +503,8 @@ class LocalRuntime:
 
     async def listen(self, host: str, port: int, protocol: str) -> socket.socket:
         """Returns a socket that the spawner holds too, so that it outlives the agent."""
+        if self._is_outdated and protocol != "TCP":
+            return await OwnSockets().listen(host, port, protocol)
         try:
             reply = await self._client.call("listen", host=host, port=port, protocol=protocol)
         except RuntimeLost as error:
@@ -510,6 +517,8 @@ class LocalRuntime:
         self, host: str, offered: Sequence[int] = ()
     ) -> tuple[socket.socket, socket.socket]:
         """Returns the DNS server's UDP and TCP sockets, as in `DnsRequest`. Raises: OSError."""
+        if self._is_outdated and offered:
+            return socket.socket(fileno=os.dup(offered[0])), socket.socket(fileno=os.dup(offered[1]))
         try:
             udp, tcp = (await self._client.call("dns", host=host, descriptors=offered))["given"]
         except RuntimeFailure as error:
@@ -523,8 +532,9 @@ class LocalRuntime:
 
     async def close_others(self, places: Collection[tuple[str, int, str]]) -> None:
         """Makes the spawner close its sockets from `listen`, except those at these places."""
+        kept = [each[:2] for each in places if each[2] == "TCP"] if self._is_outdated else list(places)
         with contextlib.suppress(RuntimeFailure):
-            await self._client.call("keep_listening", places=list(places))
+            await self._client.call("keep_listening", places=kept)
 
 
 def _mount_row(mount: VolumeMount) -> request_parts.MountRow:

@@ -3,9 +3,10 @@
 from orchestra.aio.prometheus import Metrics
 from orchestra_agent.features.component_metrics.dns_meter import DnsMeter
 from orchestra_agent.network.dns.server import DnsServer
+from orchestra_agent.network.netd.server import Part
 
 
-class DnsMeterPart:
+class DnsMeterPart(Part):
     def __init__(self, server: DnsServer) -> None:
         self._server = server
         self._meter: DnsMeter | None = None
@@ -21,9 +22,3 @@ class DnsMeterPart:
             self._meter.add_to(metrics, self._server.replies.by_query.values())
         metrics.add_process_metrics()
         return metrics
-
-    async def run(self) -> None:
-        pass
-
-    async def retire(self) -> None:
-        pass

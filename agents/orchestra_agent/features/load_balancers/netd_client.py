@@ -41,6 +41,5 @@ class AnnouncerClient:
                 state.is_healthy,
                 state.layout.load_balancer_pool,
                 other_sites(state.nodes.values(), state.nodes.get(self._node) or wire.NodeNetwork()),
-                has_other_nodes=any(name != self._node for name in state.nodes),
             )
         self._part.set_settings(settings)

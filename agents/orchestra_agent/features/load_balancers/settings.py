@@ -13,4 +13,3 @@ class AnnouncerSettings(NamedTuple):
     is_healthy: bool
     pool: str | None
     other_sites: OtherSites
-    has_other_nodes: bool

@@ -7,13 +7,13 @@ from orchestra_agent.features.vpn.route_names import leads_to_proxy
 from orchestra_agent.network.dns.messages import Name
 from orchestra_agent.network.dns.proxy_link import Ask, RouteName
 from orchestra_agent.network.dns.server import DnsServer
-from orchestra_agent.network.netd.server import NetdServer
+from orchestra_agent.network.netd.server import NetdServer, Part
 
 _ASK_AGENT_S: Final = 1.0
 _REMEMBERED_MAX: Final = 4096
 
 
-class RouteNamesPart:
+class RouteNamesPart(Part):
     """Asks the agent, which knows the routes. While that is away, its last answers apply."""
 
     def __init__(self, netd: NetdServer) -> None:
@@ -45,9 +45,3 @@ class RouteNamesPart:
         if len(self._remembered) > _REMEMBERED_MAX:
             del self._remembered[next(iter(self._remembered))]
         return route
-
-    async def run(self) -> None:
-        pass
-
-    async def retire(self) -> None:
-        pass

@@ -16,6 +16,7 @@ from orchestra_agent.runtime.spawner.linux.process_tags import program_of
 # For each table: its file name in /proc/net, its protocol, and the value of the state column for a listening
 # socket. That is TCP_LISTEN (0A) for TCP, and TCP_CLOSE (07, not connected) for UDP.
 _TABLES = (("tcp", "TCP", "0A"), ("tcp6", "TCP", "0A"), ("udp", "UDP", "07"), ("udp6", "UDP", "07"))
+_ESTABLISHED = "01"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +66,18 @@ def listening_sockets() -> set[ListeningSocket]:
             next(table, "")
             sockets.update(parse_table(table, protocol, state))
     return sockets
+
+
+def connected_ports() -> dict[int, set[str]]:
+    """Returns the local addresses of all established TCP connections, by their port. The call blocks."""
+    addresses: dict[int, set[str]] = {}
+    for name in ("tcp", "tcp6"):
+        with contextlib.suppress(FileNotFoundError), Path(f"/proc/thread-self/net/{name}").open() as table:
+            for columns in map(str.split, table):
+                if columns[3] == _ESTABLISHED:
+                    address, _, port = columns[1].partition(":")
+                    addresses.setdefault(int(port, 16), set()).add(_decode_address(address))
+    return addresses
 
 
 def program_on_port(address: str, port: int, protocol: str = "TCP") -> str:

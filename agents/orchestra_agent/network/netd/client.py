@@ -5,13 +5,14 @@ import contextlib
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Mapping
-from functools import partial
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from orchestra.aio.waiting import first_of, in_thread
+from orchestra.aio.waiting import first_of, in_thread, wait_until_set
 from orchestra.base.errors import OrchestraError
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.netd import processes
 from orchestra_agent.network.netd.targets import LOG, SERVER, Stub
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.runtime.launcher import SpawnerFiles
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
 # may be older. Without a predecessor, queries wait meanwhile, so that is below glibc's DNS timeout of 5 s.
 _SYNC_WAIT_S: Final = 3.0
 _SYNC_WAIT_WITH_PREDECESSOR_S: Final = 15.0
+# How long a change or a new pod waits for the end of that handover.
+_HANDOVER_WAIT_S: Final = 5.0
 _PING_INTERVAL_S: Final = 5.0
 # netd hangs if it answers no ping for this many seconds. Its start takes longer on a slow machine.
 _SILENT_S_MAX: Final = 10
@@ -53,8 +56,12 @@ class Netd:
         # Each updates settings that have no notification of their own.
         self.on_flush: list[Callable[[], None]] = []
         self._link: Link | None = None
-        # The pid of the last netd that this agent has started, or 0.
-        self._pid = 0
+        # The netd processes of this agent that are not reaped yet.
+        self._children: set[int] = set()
+        # The event loop's time at which the last one was started, or None.
+        self.started_at: float | None = None
+        # Set once no earlier agent's netd takes new clients.
+        self._has_taken_over = asyncio.Event()
         # The last arguments of each setter, by target and method.
         self._settings: dict[tuple[str, str], tuple[object, ...]] = {}
         self._server: NetdServer = self.posts(SERVER)
@@ -74,6 +81,19 @@ class Netd:
     @property
     def is_running(self) -> bool:
         return self._link is not None
+
+    @cached_property
+    def _node_tag(self) -> int:
+        # It is read only once, because the disk may fail later.
+        return self._files.node_tag()
+
+    @property
+    def has_taken_over(self) -> bool:
+        return self._has_taken_over.is_set()
+
+    async def wait_for_handover(self) -> None:
+        """Waits briefly until no earlier agent's netd, which gets no changes, takes new clients."""
+        await wait_until_set(self._has_taken_over, _HANDOVER_WAIT_S)
 
     def settings(self, target: str) -> Any:
         """Returns a stub for setters. Each netd gets their last arguments, which must not change in place."""
@@ -135,8 +155,9 @@ class Netd:
 
     def flush(self) -> None:
         """Sends all changes now, so that netd has them before the next message."""
-        if self._link is None:
+        if self._link is None or not self._has_changes.is_set():
             return
+        self._has_changes.clear()
         catalog = self._catalog
         exposure = catalog.exposure
         self._server_settings.set_log_level(logging.getLogger().level)
@@ -162,7 +183,6 @@ class Netd:
     async def _follow_changes(self) -> None:
         while True:
             await self._has_changes.wait()
-            self._has_changes.clear()
             self.flush()
 
     # -- the process -----------------------------------------------------------------------------
@@ -172,15 +192,12 @@ class Netd:
 
         `wait_until_current` returns once the agent has applied the leader's snapshot.
         """
-        node_tag = self._files.node_tag()
-        has_predecessor = bool(await asyncio.to_thread(process_tags.netds, node_tag))
-        if has_predecessor:
-            self.needed.set()
-        wait_s = _SYNC_WAIT_WITH_PREDECESSOR_S if has_predecessor else _SYNC_WAIT_S
-        if not self._pid:
+        if self.started_at is None:
+            has_predecessor = bool(await asyncio.to_thread(lambda: process_tags.netds(self._node_tag)))
+            (self.needed if has_predecessor else self._has_taken_over).set()
+            wait_s = _SYNC_WAIT_WITH_PREDECESSOR_S if has_predecessor else _SYNC_WAIT_S
             await first_of(wait_until_current(), asyncio.sleep(wait_s))
         await self.needed.wait()
-        from orchestra_agent.network.netd import processes
         from orchestra_agent.network.netd.link import Link
 
         log_file = self._files.directory / "spawner.log"
@@ -188,46 +205,55 @@ class Netd:
         link = Link(ours, self.targets.__getitem__)
         try:
             with theirs:
-                start = partial(processes.start, self._node, node_tag, theirs, netns.pod_network.fd, log_file)
-                self._pid = await in_thread(start)
+                pod_network = netns.pod_network.fd
+                pid = await in_thread(
+                    processes.start, self._node, self._node_tag, theirs, pod_network, log_file
+                )
+            self._children.add(pid)
             self._send_state(link)
-            await first_of(link.run(), self._follow_changes(), self._ping(link))
+            await first_of(link.run(), self._follow_changes(), self._ping(link, pid))
         except NetdFailed:
-            await in_thread(processes.kill_child, self._pid)
+            await self._end_child(pid)
             raise
         finally:
             self._link = None
             link.close()
-        how = await in_thread(processes.kill_child, self._pid)
-        raise NetdFailed(f"netd has ended with {how}: see {log_file}")
+        raise NetdFailed(f"netd has ended with {await self._end_child(pid)}: see {log_file}")
+
+    async def _end_child(self, pid: int) -> str:
+        self._children.remove(pid)
+        return await in_thread(processes.end_child, pid)
 
     def _send_state(self, link: "Link") -> None:
+        self.started_at = asyncio.get_running_loop().time()
         self._link = link
         for (target, method), arguments in self._settings.items():
             link.post(target, method, *arguments)
         self._changed_services = set(self._catalog.service_keys())
         self._compose_pods = {}
-        self._has_compose_changed = True
+        self._compose_changed()
         self.flush()
         for send in self.on_start:
             send()
         self._server.start()
 
-    async def _ping(self, link: "Link") -> None:
+    async def _ping(self, link: "Link", own: int) -> None:
         """Returns when the link is closed. Raises: NetdFailed."""
         silent_s_max = _SILENT_S_MAX_AT_START
         with contextlib.suppress(ConnectionError):
             while True:
                 await first_of(link.call(SERVER, "ping"), _fail_after(silent_s_max))
+                self._has_taken_over.set()
+                # After an error in this process, the last netd was left running for this one to retire.
+                self._children -= {pid for pid in self._children if pid != own and processes.reap(pid)}
                 silent_s_max = _SILENT_S_MAX
                 await asyncio.sleep(_PING_INTERVAL_S)
 
     async def stop_all(self) -> None:
         """Ends the node's netd processes. Call it after `run` has ended, and after the pods have."""
         if self.needed.is_set():
-            from orchestra_agent.network.netd import processes
-
-            await in_thread(processes.stop_all, self._files.node_tag(), self._pid)
+            children, self._children = self._children, set()
+            await in_thread(processes.stop_all, self._node_tag, children)
 
 
 async def _fail_after(seconds: int) -> None:

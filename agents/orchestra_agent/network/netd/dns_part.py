@@ -8,13 +8,15 @@ from typing import TYPE_CHECKING
 from orchestra.aio.waiting import first_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.dns.server import DnsServer
-from orchestra_agent.network.netd.server import NetdServer
+from orchestra_agent.network.netd.server import NetdServer, Part
 
 if TYPE_CHECKING:
     from orchestra_agent.network.dns.responder import ComposeView
 
 
-class DnsPart:
+class DnsPart(Part):
+    is_essential = True
+
     def __init__(self, netd: NetdServer, load_compose_view: "Callable[[], ComposeView]") -> None:
         self._docker_pods: dict[str, list[str]] = {}
         self.server = DnsServer(

@@ -6,6 +6,7 @@ import socket
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
+from orchestra_agent.network.kernel import netstat
 from orchestra_agent.network.netd.client import Netd
 from orchestra_agent.network.services.endpoints import ProxyPort, ProxyRoute
 
@@ -67,16 +68,34 @@ class ProxyClient:
         await _confirmed(self._calls.stop_serving(places))
 
     def has_unanswered(self) -> bool:
+        if not self._netd.has_taken_over:
+            # The last agent's netd may have any endpoints.
+            return bool(self._routes)
         return self._has_removed_endpoint and self._netd.is_running
 
     async def wait_for_last_answers(self) -> None:
         self._has_removed_endpoint = False
+        await self._netd.wait_for_handover()
         await _confirmed(self._calls.wait_for_last_answers())
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
         """An `IdleSource`. Raises: ConnectionError."""
         # Any traffic would have made netd needed.
-        return await self._calls.idle_ms(services) if self._routes and self._netd.needed.is_set() else {}
+        if not self._routes or not self._netd.needed.is_set():
+            return {}
+        measured = await self._calls.idle_ms(services)
+        # An earlier netd has taken its figures along, and a retired one may still have connections.
+        age_ms = int((asyncio.get_running_loop().time() - (self._netd.started_at or 0)) * 1000)
+        connected = await asyncio.to_thread(netstat.connected_ports)
+        idle_ms: dict[str, int] = {}
+        for (port, protocol, host), route in self._routes.items():
+            service = "/".join(route.service)
+            hosts = connected.get(port, set()) if protocol == "TCP" else set()
+            is_used = host in hosts if host else bool(hosts)
+            idle_ms[service] = (
+                0 if is_used else min(idle_ms.get(service, age_ms), measured.get(service, age_ms))
+            )
+        return idle_ms
 
     async def close(self) -> None:
         """Closes the agent's copies of the sockets. netd goes on."""

@@ -1,13 +1,11 @@
 """netd's own side: its copy of the agent's catalog, its parts, and its life from the start to its exit."""
 
 import asyncio
-import contextlib
 import logging
-import os
 import socket
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
@@ -25,19 +23,30 @@ from orchestra_agent.network.services.catalog import (
     ServiceCatalog,
     ServiceKey,
 )
-from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
+from orchestra_agent.node.memory import MemoryTrimmer
+from orchestra_agent.runtime.spawner.linux import process_tags
 
 # A retired netd exits once it has this many successors, so that restarts cannot fill the memory.
 _SUCCESSORS_MAX: Final = 4
 # Posts are dropped while this much waits for a frozen agent.
 _UNSENT_BYTES_MAX: Final = 1 << 20
+# How often a netd without an agent looks at the spawner, and how soon it looks again before it exits.
+_SPAWNER_POLL_S: Final = 0.25
+_RECHECK_S: Final = 0.1
 
 
-class Part(Protocol):
+class Part:
     """A target of netd, which is created with the agent's first message to it."""
+
+    # The crash of an essential part ends netd, so that it counts in the agent's supervision tree. Any other
+    # part is restarted.
+    is_essential = False
 
     async def run(self) -> None:
         """Serves until it is cancelled. It is called once netd has its whole state."""
+
+    async def on_agent_exit(self) -> None:
+        """No message will follow."""
 
     async def retire(self) -> None:
         """Leaves new clients to the successor, and returns when its own are served."""
@@ -64,6 +73,7 @@ class NetdServer:
         self._has_state = asyncio.Event()
         self._is_serving = asyncio.Event()
         self._successors = asyncio.Semaphore(0)
+        self._memory_trimmer = MemoryTrimmer()
         self._pinged_at = time.monotonic()
         self._loop = asyncio.get_running_loop()
 
@@ -77,8 +87,7 @@ class NetdServer:
                 await self._is_serving.wait()
                 await part.run()
 
-            # A crash ends netd, so that it counts in the agent's supervision tree.
-            self._supervisor.start(name, run, restart=False)
+            self._supervisor.start(name, run, restart=not part.is_essential)
         return self._parts[name]
 
     def posts(self, target: str) -> Any:
@@ -135,6 +144,7 @@ class NetdServer:
 
     def set_service(self, key: ServiceKey, encoded: EncodedService | None) -> None:
         self.catalog.set_encoded(key, encoded)
+        self._memory_trimmer.schedule()
 
     def set_compose_pods(
         self,
@@ -148,6 +158,7 @@ class NetdServer:
         self._has_state.set()
 
     async def ping(self) -> None:
+        await self._is_serving.wait()
         self._pinged_at = time.monotonic()
 
     # -- its life --------------------------------------------------------------------------------
@@ -165,8 +176,19 @@ class NetdServer:
     async def _follow_agent(self) -> None:
         await self._link.run()
         if self._has_state.is_set():
-            while spawners := process_tags.spawners(self.node_tag):
-                await _wait_for_exit(spawners[0])
+            for part in self._parts.values():
+                await part.on_agent_exit()
+            await self._wait_for_end_of_spawner()
+
+    async def _wait_for_end_of_spawner(self) -> None:
+        # The command line is empty for a moment while the spawner is upgraded.
+        misses = 0
+        while misses < 2:
+            spawner = next(filter(processes.expects_netd, process_tags.spawners(self.node_tag)), 0)
+            misses = 0 if spawner else misses + 1
+            await asyncio.sleep(_RECHECK_S)
+            while spawner and processes.expects_netd(spawner):  # noqa: ASYNC110 - nothing reports an execve
+                await asyncio.sleep(_SPAWNER_POLL_S)
 
     async def _serve(self, predecessors: Collection[int]) -> None:
         await self._has_state.wait()
@@ -174,7 +196,7 @@ class NetdServer:
         await self._link.catch_up()
         self._loop.add_signal_handler(processes.RETIRE, self._successors.release)
         self._is_serving.set()
-        processes.send(predecessors, self.node_tag, processes.RETIRE)
+        processes.retire(predecessors, self.node_tag)
         await self._successors.acquire()
         retiring = asyncio.gather(*(part.retire() for part in self._parts.values()))
         await first_of(retiring, self._wait_for_last_successor())
@@ -182,16 +204,3 @@ class NetdServer:
     async def _wait_for_last_successor(self) -> None:
         for _ in range(_SUCCESSORS_MAX - 1):
             await self._successors.acquire()
-
-
-async def _wait_for_exit(pid: int) -> None:
-    loop = asyncio.get_running_loop()
-    has_ended = asyncio.Event()
-    with contextlib.suppress(ProcessLookupError):
-        pidfd = syscalls.pidfd_open(pid)
-        loop.add_reader(pidfd, has_ended.set)
-        try:
-            await has_ended.wait()
-        finally:
-            loop.remove_reader(pidfd)
-            os.close(pidfd)

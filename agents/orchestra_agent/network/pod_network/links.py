@@ -108,6 +108,8 @@ class PodLinks:
         self.docker_pods: dict[str, list[str]] = {}
         # Called when a pod has got or released its addresses, after `docker_pods` has been updated.
         self.on_address: Callable[[], None] = lambda: None
+        # Returns once the node's DNS server and proxy know the Services that a new pod may use.
+        self.wait_for_servers: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
         # The MTU for new pods.
         self.mtu = 1500
         # The cluster's DNS domain.

@@ -235,6 +235,8 @@ class Enforcer(Actor):
         """Puts all changes into effect. A failure sets `error`, and `run` tries again."""
         async with self._working:
             before = self.error
+            had_changes = self._has_changes
+            table_before = self._installer
             if self._layout is not None and not self._relies_on_inherited:
                 wanted = self._selected_policies()
                 self.error = await self._write_table(self._layout)
@@ -242,7 +244,8 @@ class Enforcer(Actor):
                 if not self.error:
                     self._in_force = wanted
             self._warn_of_refused_pods()
-            self.on_sync()
+            if had_changes or self._installer is not table_before:
+                self.on_sync()
         if self.error:
             self._wake.set()
         if self.error != before:

@@ -200,15 +200,17 @@ class ProxyServer:
         """Returns the number of open connections and UDP flows, by place and endpoint."""
         return {place: dict(balancer.active) for place, balancer in self._balancers.items()}
 
-    # -- as a part of netd -----------------------------------------------------------------------
+    # -- its end ---------------------------------------------------------------------------------
 
-    async def run(self) -> None:
-        try:
-            await asyncio.Future()
-        finally:
-            await self.close()
+    async def stop_holding(self) -> None:
+        """Leaves new clients of sleeping Services in their sockets, and gives up on those that it holds."""
+        holding = [each for each in self._balancers.values() if each.gate is not None and each.gate.holds]
+        await self.stop_serving([each.route.proxy_port for each in holding])
+        for balancer in holding:
+            self.sleeping.forget(balancer)
 
     async def retire(self) -> None:
+        """Leaves new clients to another process, and returns when its own have gone."""
         await self._stream_servers.close()
         for port in self._datagram_ports.values():
             port.stop_reading()

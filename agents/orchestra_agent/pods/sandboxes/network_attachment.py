@@ -292,6 +292,7 @@ class NetworkAttachment:
 
         Returns None, or the event that fails the pod if it cannot have them on this node.
         """
+        await self._pod_network.wait_for_servers()
         context = self._context
         layout = self._pod_network.layout
         self._state.selected_by_policy = self._is_selected_by_policy

@@ -11,9 +11,10 @@ import dns.message
 import pytest
 
 from orchestra.hosts.local.addresses import free_port
+from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
-from orchestra_agent.network.kernel.sockets import datagram_socket
+from orchestra_agent.network.kernel.sockets import bind_error, datagram_socket
 from orchestra_agent.network.netd import client
 from orchestra_agent.network.netd.client import Netd, NetdFailed
 from orchestra_agent.network.netd.proxy_client import ProxyClient
@@ -21,7 +22,8 @@ from orchestra_agent.network.netd.targets import SERVER
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
-from orchestra_agent.runtime.launcher import SpawnerFiles
+from orchestra_agent.runtime.contract import RuntimeLost
+from orchestra_agent.runtime.launcher import SpawnerFiles, spawner_program
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.linux import process_tags
 from tests.waiting import DEADLINE_SECONDS, until
@@ -42,7 +44,8 @@ class Node:
     async def start_agent(self, cluster_ip, *, is_current=True):
         self.catalog = ServiceCatalog()
         self.netd = Netd("n1", self.files, self.catalog)
-        self.proxy = NodePortProxy("n1", HOST, self.catalog, ProxyClient(self.netd))
+        self.client = ProxyClient(self.netd)
+        self.proxy = NodePortProxy("n1", HOST, self.catalog, self.client)
         self.proxy.use_sockets(self.runtime)
         self.current = asyncio.Event()
         if is_current:
@@ -60,7 +63,7 @@ class Node:
     def run_netd(self):
         self.running = asyncio.create_task(self.netd.run(self.current.wait))
 
-    def set_service(self, cluster_ip):
+    def set_service(self, cluster_ip, *, is_asleep=False):
         meta = {"namespace": "default", "name": "web", "labels": {SERVICE_NAME_LABEL: "web"}}
         ports = [
             {"name": each, "protocol": each, "port": 80, "nodePort": self.port} for each in ("TCP", "UDP")
@@ -68,9 +71,12 @@ class Node:
         spec = {"type": "NodePort", "clusterIP": cluster_ip, "clusterIPs": [cluster_ip], "ports": ports}
         self.catalog.set_service(core.Service(metadata=meta, spec=spec))
         targets = [{"name": each, "protocol": each, "port": self.backend_port} for each in ("TCP", "UDP")]
-        self.catalog.set_slice(
-            discovery.EndpointSlice(metadata=meta, ports=targets, endpoints=[{"addresses": [HOST]}])
-        )
+        listed = discovery.EndpointSlice(metadata=meta, ports=targets)
+        if is_asleep:
+            listed.metadata.annotations[WAKES] = "true"
+        else:
+            listed.endpoints.add(addresses=[HOST])
+        self.catalog.set_slice(listed)
 
     async def stop_agent(self):
         self.running.cancel()
@@ -174,6 +180,58 @@ async def test_it_outlives_its_agent_and_keeps_its_connections_beside_its_succes
     assert (await node.resolve(), await node.forwards()) == (["10.96.0.8"], True)
 
 
+async def test_a_service_may_be_deleted_between_two_agents(node):
+    connection = await node.connect()
+    await node.stop_agent()
+    await node.start_agent("", is_current=False)
+    node.catalog.offline = False
+    await node.proxy.sync()
+    assert await echoes(connection)
+    node.current.set()
+    await until(lambda: node.netd.has_taken_over)
+    await until(lambda: bind_error(HOST, node.port, "TCP") == bind_error(HOST, node.port, "UDP") == 0)
+    assert await echoes(connection)
+    connection[1].close()
+
+
+async def test_a_connection_of_a_retired_one_counts_as_use(node):
+    connection = await node.connect()
+    await node.stop_agent()
+    await node.start_agent("10.96.0.7")
+    await until(lambda: node.netd.has_taken_over)
+    assert await node.client.idle_ms(["default/web"]) == {"default/web": 0}
+    connection[1].close()
+    await until(lambda: node.client.idle_ms(["default/web"]), lambda found: found["default/web"] > 0)
+
+
+async def test_a_client_of_a_sleeping_service_waits_for_the_next_agent(node):
+    node.set_service("10.96.0.7", is_asleep=True)
+    node.netd.needed.set()
+    await node.proxy.sync()
+    assert await node.resolve() == ["10.96.0.7"]
+    (pid,) = node.pids()
+    descriptors = len(os.listdir(f"/proc/{pid}/fd"))
+    await node.stop_agent()
+    # It closes its link and the Service's two sockets.
+    await until(lambda: len(os.listdir(f"/proc/{pid}/fd")) <= descriptors - 3)
+    connection = await asyncio.open_connection(HOST, node.port)
+    await node.start_agent("10.96.0.7")
+    assert await echoes(connection)
+    connection[1].close()
+
+
+async def test_it_ends_when_the_spawner_gets_the_code_of_a_release_without_netd(node):
+    """That is a rollback to 0.7.0, whose agent serves the same sockets itself."""
+    assert await node.forwards()
+    await node.stop_agent()
+    program = ["utf8" if word == "netd" else word for word in spawner_program()]
+    with pytest.raises(RuntimeLost):
+        await node.runtime._client.call("renew", program=program)
+    await node.runtime.close(stop=False)
+    node.runtime = await LocalRuntime.open(node.files.directory, "host")
+    await until(lambda: node.pids() == [])
+
+
 async def test_a_connection_ends_with_the_fourth_successor(node):
     connection = await node.connect()
     for number in range(4):
@@ -185,7 +243,7 @@ async def test_a_connection_ends_with_the_fourth_successor(node):
     connection[1].close()
 
 
-@pytest.mark.parametrize(("number", "why"), [(signal.SIGKILL, "SIGKILL"), (signal.SIGSTOP, "not answered")])
+@pytest.mark.parametrize(("number", "why"), [(signal.SIGKILL, "Killed"), (signal.SIGSTOP, "not answered")])
 async def test_clients_wait_for_the_replacement_of_a_dead_or_frozen_one(node, monkeypatch, number, why):
     monkeypatch.setattr(client, "_PING_INTERVAL_S", 0.1)
     assert await node.forwards()

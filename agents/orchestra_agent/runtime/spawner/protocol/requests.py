@@ -326,7 +326,7 @@ class KeepListeningRequest(TypedDict):
     """`keep_listening` closes all sockets that were opened by `listen`, except those in `places`."""
 
     # The host, port and protocol of each socket that stays open. An agent of 0.7.0 leaves out the protocol.
-    places: Sequence[tuple[str, int, str]]
+    places: Sequence[tuple[str, int, str] | tuple[str, int]]
 
 
 class ListRequest(TypedDict):

@@ -46,12 +46,9 @@ def listen(sockets: dict[str, int], host: str, port: int, protocol: str) -> int:
 
 
 def close_others(sockets: dict[str, int], names: Collection[str]) -> None:
-    """Closes the sockets whose keys are not in `names`. Clients that wait on them are refused."""
+    """Closes the spawner's copies of the sockets whose keys are not in `names`.
+
+    It must not shut them down: a netd may still accept on its copy, and libuv would then abort.
+    """
     for name in [name for name in sockets if name not in names]:
-        with socket.socket(fileno=sockets.pop(name)) as closed:
-            try:
-                # close() alone would leave it listening while another process has a copy of the descriptor.
-                closed.shutdown(socket.SHUT_RDWR)
-            except OSError:
-                # It is a UDP socket, or has been shut down already.
-                continue
+        os.close(sockets.pop(name))
