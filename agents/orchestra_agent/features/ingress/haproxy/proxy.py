@@ -125,10 +125,13 @@ class HAProxyController:
         async with self._lock:
             await self._load()
             try:
-                return await self._reload_if_stale()
+                if not await self._reload_if_stale():
+                    return False
+                await self._runtime_api.ping_master()
             except ProxyError as error:
                 log.warning("the proxy does not serve its configuration", why=error)
                 return False
+            return True
 
     async def is_using(self, endpoints: frozenset[Address]) -> bool:
         """Whether HAProxy's newest worker process has an open request to one of these endpoints.

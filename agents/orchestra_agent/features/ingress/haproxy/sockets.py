@@ -12,6 +12,7 @@ Source: HAProxy's management manual, 9.3 and 9.4.
 
 import asyncio
 import contextlib
+import errno
 import os
 import re
 import socket
@@ -144,8 +145,14 @@ class RuntimeApiClient:
             await _run(streams, cleanup)
             await _run(streams, [RuntimeCommand(f"set map routes.map {STAMP_KEY} {stamp}")])
 
+    async def ping_master(self) -> None:
+        """Raises ProxyError unless the master answers. A frozen one disturbs no request, but every reload."""
+        async with _answered_within(_REPLY_SECONDS):
+            await self._processes()
+
     async def reload(self) -> None:
         """Starts a new worker, and waits until the previous one is told to stop. Raises: ProxyError."""
+        await self.ping_master()
         try:
             async with asyncio.timeout(_RELOAD_SECONDS):
                 before = await self._processes()
@@ -210,12 +217,18 @@ class RuntimeApiClient:
 
     @contextlib.asynccontextmanager
     async def _connected(self, address: str) -> AsyncIterator["_Streams"]:
-        with short_path(self._folder, address.rpartition("/")[2]) as path:
-            reader, writer = await asyncio.open_unix_connection(path, limit=_REPLY_BYTES_MAX)
         try:
-            yield reader, writer
-        finally:
-            writer.transport.abort()
+            with short_path(self._folder, address.rpartition("/")[2]) as path:
+                reader, writer = await asyncio.open_unix_connection(path, limit=_REPLY_BYTES_MAX)
+            try:
+                yield reader, writer
+            finally:
+                writer.transport.abort()
+        except OSError as error:
+            # The socket's backlog is full. Depending on the event loop, the connect or the first write fails.
+            if error.errno in (errno.EAGAIN, errno.ENOTCONN):
+                raise ProxyError("HAProxy accepts no connections on its socket") from None
+            raise
 
 
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
