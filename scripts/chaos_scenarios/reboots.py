@@ -39,7 +39,7 @@ spec:
 """
 
 
-async def _deploy(trial: Trial) -> None:
+async def deploy_web_servers(trial: Trial) -> None:
     """Deploys a web server on every node, and waits until its pods are ready."""
     async with trial.client() as client:
         for document in load_documents(_MANIFESTS.encode(), "chaos").objects:
@@ -53,7 +53,7 @@ async def _deploy(trial: Trial) -> None:
                 await asyncio.sleep(POLL_SECONDS)
 
 
-async def _remove(trial: Trial) -> None:
+async def remove_web_servers(trial: Trial) -> None:
     async with trial.client() as client:
         for kind in (SERVICE, DEPLOYMENT):
             await retry(lambda kind=kind: client.delete(kind, "default", "asked"))  # type: ignore[misc]
@@ -62,7 +62,7 @@ async def _remove(trial: Trial) -> None:
 async def reboot(trial: Trial) -> None:
     """Stops an agent whose pods keep running, then cuts its machine's power for some seconds."""
     cluster = trial.cluster
-    await _deploy(trial)
+    await deploy_web_servers(trial)
     for _ in trial.rounds():
         name = trial.rng.choice(cluster.nodes)
         # Unlike `cluster.probe`, these clients are outside of the cluster, and use the node ports.
@@ -82,7 +82,7 @@ async def reboot(trial: Trial) -> None:
         if len(tally.failures) > _CLIENTS or not tally.answers:
             failed = f"{len(tally.failures)} of {tally.asked} requests failed when {name} was rebooted"
             trial.findings.violations.append(f"{failed}: {sorted(set(tally.failures))[:5]}")
-    await _remove(trial)
+    await remove_web_servers(trial)
 
 
 SCENARIOS = (

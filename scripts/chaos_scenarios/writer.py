@@ -30,12 +30,24 @@ spec:
 
 
 @asynccontextmanager
-async def running_writer(trial: Trial) -> AsyncIterator[Beat]:
-    """Runs the pod WRITER during the block. Yields its first heartbeat. Raises: ApiError, TimeoutError."""
+async def running_writer(trial: Trial, storage_class: str = "") -> AsyncIterator[Beat]:
+    """Runs the pod WRITER during the block. Yields its first heartbeat. Raises: ApiError, TimeoutError.
+
+    With a StorageClass, it has the claim `data`, and writes its run's id to the file `runs` before each beat.
+    """
     (document,) = load_documents(_MANIFEST.encode(), "chaos").objects
     writer = document.obj
     assert isinstance(writer, apps.StatefulSet)
-    trial.heartbeats.add_to(writer.spec.template)
+    work = "true"
+    if storage_class:
+        claim = writer.spec.volumeClaimTemplates.add()
+        claim.metadata.name = "data"
+        claim.spec.storageClassName = storage_class
+        claim.spec.accessModes.append("ReadWriteOnce")
+        claim.spec.resources.requests["storage"].string = "10Mi"
+        writer.spec.template.spec.containers[0].volumeMounts.add(name="data", mountPath="/data")
+        work = 'echo "$run" >>"$VOLUME_DATA/runs"'
+    trial.heartbeats.add_to(writer.spec.template, work)
     async with trial.client() as client:
         await retry(lambda: client.apply(writer))
         yield await trial.heartbeats.next_beat(WRITER)

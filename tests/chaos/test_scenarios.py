@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.needs import needs_pod_network
+from tests.needs import needs, needs_pod_network
 from tests.waiting import until_blocking
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -71,7 +71,18 @@ def test_everything_that_was_promised_holds(scenario: str) -> None:
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("scenario", "faults"),
-    [("agent-killed-often", 10), ("rules-interrupted", 4), ("services-cut-off", 1), ("spawner-stopped", 3)],
+    [
+        ("agent-killed-often", 10),
+        ("rules-interrupted", 4),
+        ("services-cut-off", 1),
+        ("spawner-stopped", 3),
+        ("writer-partitioned", 2),
+        ("node-disk-dead", 1),
+        ("volume-disk-dead", 1),
+        ("node-disk-frozen", 2),
+        ("volume-disk-frozen", 2),
+        pytest.param("proxy-frozen", 4, marks=needs("haproxy")),
+    ],
 )
 def test_pods_and_services_outlast_the_faults_of_their_node(scenario: str, faults: int) -> None:
     """A few times here; a hundred times and more: ./scripts/chaos agent-killed-often --seconds 200."""

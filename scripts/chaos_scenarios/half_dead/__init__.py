@@ -1,0 +1,1 @@
+"""Parts of a node that stop working while its agent stays connected."""
