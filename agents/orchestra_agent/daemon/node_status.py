@@ -56,8 +56,10 @@ class NodeStatus:
         images: Callable[[str], wire.ImageReport],
         devices: NodeDevices,
         kubelet_port: Callable[[], int],
+        failed_folders: Callable[[], Iterable[str]],
     ) -> None:
         self._devices = devices
+        self._failed_folders = failed_folders
         self._images = images
         self._kubelet_port = kubelet_port
         self.settings = settings
@@ -115,6 +117,7 @@ class NodeStatus:
             addresses=self._addresses(),
             uplink=self._network.uplink(),
             proxy_sockets=self._network.exposure.proxy_sockets,
+            failed_folders=self._failed_folders(),
             # The pod CIDRs that a master has assigned to this node before, if any. The node gets them again
             # if its Node object was deleted.
             pod_cidrs=self._network.topology.node(settings.name).pod_cidrs,
@@ -159,6 +162,7 @@ class NodeStatus:
             addresses=self._addresses(),
             uplink=self._network.uplink(),
             proxy_sockets=self._network.exposure.proxy_sockets,
+            failed_folders=self._failed_folders(),
             images=self._images(self._address.value),
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,

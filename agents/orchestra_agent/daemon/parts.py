@@ -397,6 +397,7 @@ class AgentParts:
             self.images.report,
             self.devices,
             self.kubelet_api.listen,
+            lambda: self.disk_monitor.failed_folders,
         )
         self.persistence = Persistence(
             self.store,

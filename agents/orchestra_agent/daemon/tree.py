@@ -30,6 +30,7 @@ from orchestra_agent.node.data_dir import (
     VPN_CONFIG_FILE,
     VPN_FOLDER,
 )
+from orchestra_agent.pods.managers.failed_disk import release_deleted_pods
 from orchestra_agent.runtime.contract import RecoveredState, RuntimeFailure
 from orchestra_agent.volumes.csi.dependencies import RECORDS_FOLDER
 
@@ -89,6 +90,7 @@ async def start_tree(
     start("volumes", parts.provisioner.run)
     start("disks", parts.disks.run)
     start("disk-health", parts.disk_monitor.run)
+    start("failed-disk-pods", partial(release_deleted_pods, parts.disk_monitor, parts.registry))
     start("known-volumes", parts.known_volumes.run)
     start("host-folders", parts.folder_guard)
     start("unfinished-restores", partial(_remove_abandoned_restores, parts))

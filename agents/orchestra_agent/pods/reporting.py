@@ -7,6 +7,8 @@ are running by then, which saves the master a write.
 import asyncio
 from typing import TYPE_CHECKING
 
+from orchestra.objects.nodes.disk_failure import DISK_FAILURE
+from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -24,6 +26,14 @@ _PENDING_DELAY_S = 0.15
 # When many pods start at once, the delay grows by this time for each other pod, up to the maximum.
 _DELAY_PER_OTHER_POD_S = 0.03
 _EXTRA_DELAY_MAX_S = 3.0
+
+
+def _mark_killed(status: core.PodStatus) -> None:
+    status.phase = "Failed"
+    status.reason = DISK_FAILURE
+    for condition in status.conditions:
+        if condition.type in ("Ready", "ContainersReady"):
+            condition.status = "False"
 
 
 class StatusReporter:
@@ -46,6 +56,8 @@ class StatusReporter:
         # The status that was built last.
         self._status = core.PodStatus()
         self._status.CopyFrom(pod.status)
+        # Whether the pod counts as finished, although a failed disk may hide the end of its containers.
+        self.is_abandoned = False
         # The timer of a report that is being held back.
         self._timer: asyncio.TimerHandle | None = None
 
@@ -66,12 +78,14 @@ class StatusReporter:
         if self._devices is not None:
             for container in self._status.containerStatuses:
                 container.allocatedResourcesStatus.extend(self._devices.health_of(container.name))
+        if self.is_abandoned and self._status.phase not in FINISHED:
+            _mark_killed(self._status)
         return wire.PodReport(
             namespace=meta.namespace,
             name=meta.name,
             uid=meta.uid,
             status=self._status,
-            finished=finished,
+            finished=finished or self.is_abandoned,
             # The master needs a static pod's manifest in order to create its mirror pod.
             manifest=self.pod if is_static(self.pod) else None,
         )

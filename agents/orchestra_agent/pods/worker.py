@@ -167,6 +167,16 @@ class PodWorker(MessageActor[Message]):
         """Whether the worker has started, and has neither queued messages nor background tasks."""
         return self._started and not self._tasks and not len(self.mailbox)
 
+    @property
+    def is_abandoned(self) -> bool:
+        return self._status.is_abandoned
+
+    def abandon(self) -> None:
+        """Reports a deleted pod as finished before its clean-up. None of its code may ever run again."""
+        log.warning("a deleted pod has stopped, but its clean-up waits for a failed disk", pod=self.title)
+        self._status.is_abandoned = True
+        self._status.send_now()
+
     def pod_report(self) -> wire.PodReport:
         """Builds the report with the current status."""
         return self._status.build(finished=self._finished)

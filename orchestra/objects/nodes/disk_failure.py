@@ -9,6 +9,8 @@ DISK_FAILURE: Final = "DiskFailure"
 DISK_HUNG: Final = "DiskHung"
 DISK_READ_ONLY: Final = "DiskReadOnly"
 FILE_SYSTEM_ERRORS: Final = "FileSystemErrors"
+# The Node annotation that lists the folders of volumes whose disks hang or are read-only, with commas.
+FAILED_FOLDERS: Final = "orchestra.dev/failed-folders"
 
 
 def disk_failure(node: core.Node) -> core.NodeCondition | None:
@@ -17,3 +19,9 @@ def disk_failure(node: core.Node) -> core.NodeCondition | None:
         if condition.type == DISK_FAILURE and condition.status == "True":
             return condition
     return None
+
+
+def failed_folders(node: core.Node | None) -> set[str]:
+    """Returns the folders in the annotation FAILED_FOLDERS."""
+    text = "" if node is None else node.metadata.annotations.get(FAILED_FOLDERS, "")
+    return set(filter(None, text.split(",")))

@@ -770,6 +770,12 @@ sections:
       means: >-
         The Job controller has deleted the pod, for example because the Job was suspended. The pod counts
         neither as a success nor as a failure.
+    orchestra.dev/failed-folders:
+      where: Node
+      by: the agent
+      means: >-
+        The folders of volumes whose disks take no writes. `volumes` is the one in the agent's data directory.
+      see: how-to/volume-copies.md#a-failed-disk
     orchestra.dev/proxy-sockets:
       where: Node
       by: the agent

@@ -15,10 +15,10 @@ from orchestra.pb.mirrors_v1_pb2 import MirrorReports
 from orchestra_agent.features.drbd import file_system
 from orchestra_agent.features.drbd.dependencies import DrbdDependencies
 from orchestra_agent.features.drbd.firewall import Link, LinkFirewall
-from orchestra_agent.features.drbd.pod_guard import kill_processes
 from orchestra_agent.features.drbd.resource import read_devices
 from orchestra_agent.features.drbd.services import WorkerServices
 from orchestra_agent.features.drbd.worker import DrbdWorker
+from orchestra_agent.runtime.pod_processes import kill_processes
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.drbd_control import DrbdControl
 

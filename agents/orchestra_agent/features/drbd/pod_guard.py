@@ -6,10 +6,7 @@ and so can the pods' own workers and the spawner.
 
 import asyncio
 import contextlib
-import os
-import signal
-from collections.abc import Callable, Collection
-from pathlib import Path
+from collections.abc import Callable
 from typing import Final
 
 from orchestra.base.errors import BadRequest
@@ -27,7 +24,6 @@ _BLOCKED_MESSAGE: Final = (
 )
 _RECHECK_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 10.0
-_KILL_ROUNDS_MAX: Final = 10
 
 
 class PodGuard:
@@ -85,23 +81,3 @@ class PodGuard:
         if serial != self.pods_killed_serial:
             self.pods_killed_serial = serial
             self._services.report_changed()
-
-
-def kill_processes(pod_uids: Collection[str], proc: Path = Path("/proc")) -> bool:
-    """Sends SIGKILL to the processes in these pods' cgroups. Returns False if new ones keep appearing.
-
-    A process that waits for a hung disk cannot exit, but never runs its own code again.
-    """
-    killed: set[str] = set()
-    for _ in range(_KILL_ROUNDS_MAX):
-        count = len(killed)
-        for pid in set(filter(str.isdigit, os.listdir(proc))) - killed:
-            # A process may exit at any time.
-            with contextlib.suppress(ProcessLookupError, FileNotFoundError):
-                groups = (proc / pid / "cgroup").read_bytes()
-                if any(f"/{uid}/".encode() in groups for uid in pod_uids):
-                    killed.add(pid)
-                    os.kill(int(pid), signal.SIGKILL)
-        if len(killed) == count:
-            return True
-    return False

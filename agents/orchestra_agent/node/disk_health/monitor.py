@@ -1,7 +1,7 @@
 """Watches the disks of the data directory and of the StorageClasses' folders.
 
 The event loop reads only /sys and /proc. Each call that may wait for a disk gets a thread of its own, since a
-hung disk soon occupies the whole shared pool. At most one is under way for each folder and for each disk.
+hung disk soon occupies the whole shared pool. At most one of a kind is under way for a folder or a disk.
 """
 
 import asyncio
@@ -31,6 +31,7 @@ log = get_logger("agent.disks")
 
 # File systems are inspected less often than disks are sampled, because that costs more.
 _SAMPLES_PER_INSPECTION: Final = 5
+_INSPECTION_SECONDS: Final = _SAMPLES_PER_INSPECTION * SAMPLE_SECONDS
 _HEALTHY: Final = ("DisksWork", "the agent has found no disk failure")
 
 
@@ -39,17 +40,25 @@ class DiskMonitor:
 
     def __init__(self, data_dir: Path, changed: Callable[[], None]) -> None:
         self._changed = changed
-        self._own_folders = (str(data_dir), str(data_dir / VOLUMES_FOLDER))
+        self._default_folder = str(data_dir / VOLUMES_FOLDER)
+        self._own_folders = (str(data_dir), self._default_folder)
         self._folders = {folder: FileSystemDetector() for folder in self._own_folders}
         self._disks: dict[Disk, HangDetector] = {}
         self._inspecting: set[str] = set()
+        # For each folder that is being tested for a freeze: for how many seconds it has certainly had one.
+        self._frozen_seconds: dict[str, float] = {}
         self._probing: set[Disk] = set()
         self._may_probe = not readings.counts_flushes(os.uname().release)
         self._reason_and_message = _HEALTHY
+        # As in the message Register.
+        self.failed_folders: list[str] = []
+        self.has_unwritable_disk = asyncio.Event()
+        self._class_folders: Sequence[str] = ()
 
     def set_volume_folders(self, folders: Sequence[str]) -> None:
         """Replaces the StorageClasses' folders, among which "" is the root directory."""
-        wanted = (*self._own_folders, *(each or "/" for each in folders))
+        self._class_folders = [each or "/" for each in folders]
+        wanted = (*self._own_folders, *self._class_folders)
         self._folders = {each: self._folders.get(each) or FileSystemDetector() for each in wanted}
 
     def current(self) -> set[str]:
@@ -73,12 +82,16 @@ class DiskMonitor:
         """Watches until it is cancelled."""
         self._inspecting.clear()
         self._probing.clear()
+        self._frozen_seconds.clear()
         async with asyncio.TaskGroup() as tasks:
             for sample in itertools.count():
                 if sample % _SAMPLES_PER_INSPECTION == 0:
                     for folder in self._folders.keys() - self._inspecting:
                         self._inspecting.add(folder)
                         tasks.create_task(self._inspect(folder, self._folders[folder]))
+                    for folder in self._folders.keys() - self._frozen_seconds.keys():
+                        self._frozen_seconds[folder] = 0
+                        tasks.create_task(self._wait_for_thaw(folder))
                 for disk, detector in self._disks.items():
                     self._sample(disk, detector)
                     if self._may_probe and detector.needs_probe and readings.is_any_task_in_iowait():
@@ -102,6 +115,18 @@ class DiskMonitor:
         self._disks = {disk: self._disks.get(disk) or HangDetector() for disk in disks}
         self._publish()
 
+    async def _wait_for_thaw(self, folder: str) -> None:
+        thawed = asyncio.create_task(in_daemon_thread(lambda: readings.wait_until_thawed(folder)))
+        try:
+            while not (await asyncio.wait([thawed], timeout=_INSPECTION_SECONDS))[0]:
+                # If a slow disk holds up the other call, it holds up this one too.
+                await in_daemon_thread(lambda: readings.wait_until_unlocked(folder))
+                self._frozen_seconds[folder] += _INSPECTION_SECONDS
+            thawed.result()
+        finally:
+            thawed.cancel()
+        del self._frozen_seconds[folder]
+
     async def _probe(self, disk: Disk) -> None:
         try:
             await in_daemon_thread(lambda: readings.read_first_block(disk.name))
@@ -121,18 +146,31 @@ class DiskMonitor:
                     symptom = f"has completed no request for {HANG_SECONDS} s"
                     yield folder, Failure(DISK_HUNG, disk.name, symptom)
             # A StorageClass's folder may be on a file server, whose failure would bar all nodes at once.
-            if detector.failure and (detector.failure.device or folder in self._own_folders):
+            is_local = folder in self._own_folders
+            if detector.failure and (detector.failure.device or is_local):
                 yield folder, detector.failure
+            if self._frozen_seconds.get(folder, 0) >= HANG_SECONDS and (detector.last.name or is_local):
+                yield folder, Failure(DISK_HUNG, detector.last.name, f"has been frozen for {HANG_SECONDS} s")
 
     def _publish(self) -> None:
         reason, message = _HEALTHY
-        worst = min(self._failures(), key=lambda each: each[1].reason == FILE_SYSTEM_ERRORS, default=None)
+        failures = list(self._failures())
+        unwritable = {folder for folder, failure in failures if failure.reason != FILE_SYSTEM_ERRORS}
+        failed_folders = sorted(unwritable.intersection(self._class_folders))
+        if self._default_folder in unwritable:
+            failed_folders.append(VOLUMES_FOLDER)
+        if unwritable:
+            self.has_unwritable_disk.set()
+        else:
+            self.has_unwritable_disk.clear()
+        worst = min(failures, key=lambda each: each[1].reason == FILE_SYSTEM_ERRORS, default=None)
         if worst is not None:
             folder, failure = worst
             reason = failure.reason
             disk = f"the disk {failure.device}" if failure.device else "the disk"
             message = f"{disk} with {folder} {failure.symptom}"
-        if (reason, message) != self._reason_and_message:
+        if (reason, message) != self._reason_and_message or failed_folders != self.failed_folders:
+            self.failed_folders = failed_folders
             self._reason_and_message = reason, message
             self._changed()
             log.warning("the state of the node's disks has changed", reason=reason, detail=message)

@@ -3,6 +3,7 @@
 Source: the kernel's Documentation/admin-guide/iostats.rst, and fs/ext4/super.c for ext4's options.
 """
 
+import contextlib
 import errno
 import os
 import re
@@ -110,6 +111,22 @@ def read_first_block(name: str) -> None:
         os.close(fd)
 
 
+def wait_until_thawed(folder: str) -> None:
+    """Blocks while the folder's file system is frozen, as by fsfreeze(8), or while the folder is locked.
+
+    No file shows a freeze. This call first waits for write access, and then fails without reaching the file
+    system, because the attribute's name has no valid namespace.
+    """
+    with contextlib.suppress(OSError):
+        os.removexattr(folder, "orchestra.probe")
+
+
+def wait_until_unlocked(folder: str) -> None:
+    """Blocks while the folder is locked, as by a mkdir(2) on a slow disk, but not for a freeze."""
+    with contextlib.suppress(OSError), os.scandir(folder) as entries:
+        next(entries, None)
+
+
 def device_name(number: int, root: str = "") -> str:
     """Returns the kernel's name of a block device, or "" if it has none with this number."""
     try:
@@ -196,3 +213,11 @@ def read_file_system(folder: str, last: FileSystem | None) -> FileSystem | None:
         if error.errno == errno.EIO:
             return (last or FileSystem(0))._replace(is_stopped=True)
         return None
+
+
+def has_failed_since(before: FileSystem | None, now: FileSystem | None) -> bool:
+    """Whether what was read between two readings of a folder's file system cannot be trusted."""
+    if before is None or now is None:
+        return True
+    is_replaced = (before.number, before.name) != (now.number, now.name)
+    return is_replaced or now.is_stopped or now.errors > before.errors

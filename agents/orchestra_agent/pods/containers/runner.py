@@ -55,7 +55,13 @@ from orchestra_agent.pods.containers.termination_message import with_termination
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.pods.start_errors import explain_start_error
-from orchestra_agent.runtime.contract import ContainerSpec, LeaseOver, RuntimeFailure, RuntimeLost
+from orchestra_agent.runtime.contract import (
+    ContainerSpec,
+    LeaseOver,
+    RunningContainer,
+    RuntimeFailure,
+    RuntimeLost,
+)
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.env_files import env_file_reader
 from orchestra_agent.volumes.failures import VolumeFailure
@@ -112,6 +118,9 @@ class ContainerRunner:
         self.probe_counts: dict[str, ProbeCounts] = {}
         # The mountPaths that `_check_unmounted_volumes` has passed. Files that appear there are the pod's.
         self._passed_mount_paths: set[str] = set()
+        self._may_start = True
+        # The runs whose start the runtime has been asked for, and has not answered yet.
+        self._requested_starts: set[str] = set()
 
     def name(self, container: str, run: int) -> str:
         """Returns the name under which the container runtime knows a run."""
@@ -133,7 +142,7 @@ class ContainerRunner:
             spec = await self._build_spec(instruction, name, docker)
             self._record(instruction.container, "Normal", "Created", "Container created")
             with OPERATIONS.runtime("start_container"):
-                running = await self._context.runtime.start(spec)
+                running = await self._request_start(name, spec)
         except ImageFailure as error:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, error.reason, str(error))
@@ -195,6 +204,20 @@ class ContainerRunner:
         if instruction.run > 1:
             remove = self._directory.remove_runs_before
             await asyncio.to_thread(remove, instruction.container, instruction.run)
+
+    async def _request_start(self, name: str, spec: ContainerSpec) -> RunningContainer:
+        if not self._may_start:
+            raise VolumeFailure("the pod was deleted while a disk of its node had failed")
+        self._requested_starts.add(name)
+        try:
+            return await self._context.runtime.start(spec)
+        finally:
+            self._requested_starts.remove(name)
+
+    def forbid_starts(self) -> bool:
+        """Lets no further container start. Returns False while the runtime is still starting one."""
+        self._may_start = False
+        return not self._requested_starts
 
     def docker_start(self, container: str) -> "DockerStart | None":
         """Returns what applies the container's Docker options, if it has any. Raises: SecurityFailure."""

@@ -26,7 +26,7 @@ from orchestra.objects.names import (
 )
 from orchestra.objects.nodes import AGENT_LABELS, LEASE_NAMESPACE
 from orchestra.objects.nodes.agent_failure import ACTORS_CRASHING, AGENT_FAILING
-from orchestra.objects.nodes.disk_failure import DISK_FAILURE
+from orchestra.objects.nodes.disk_failure import DISK_FAILURE, FAILED_FOLDERS
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.isolation import CDI_DEVICES, CDI_DEVICES_MAX, CDI_NAME, OLD_FILE_VIEW
@@ -136,9 +136,10 @@ def _update_resources_annotation(node: core.Node, register: agent.Register) -> b
 
 
 def update_reported_annotations(node: core.Node, report: agent.Register | agent.NodeReport) -> bool:
-    """Records device plugins' resources, CDI devices and the proxy's sockets. Returns whether any changed."""
+    """Records the parts of a report that a Node's status has no field for. Returns whether any changed."""
     cdi_devices = [name for name in report.cdi_devices[:CDI_DEVICES_MAX] if re.fullmatch(CDI_NAME, name)]
     has_changed = _set_names(node, CDI_DEVICES, cdi_devices)
+    has_changed |= _set_names(node, FAILED_FOLDERS, report.failed_folders)
     if report.HasField("proxy_sockets"):
         has_changed |= _set_names(node, PROXY_SOCKETS, report.proxy_sockets.words[:PROXY_SOCKET_WORDS_MAX])
     if report.device_capacity or isinstance(report, agent.Register):

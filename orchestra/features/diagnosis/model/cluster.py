@@ -266,6 +266,7 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
             is_fatal=False,
             id=f"node/{key[0].lower()}",
             is_quiet=key not in broken,
+            is_outage=key[0] == DISK_FAILURE,
         )
 
 

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
+from posixpath import dirname
 from typing import Final
 
 from orchestra.base.errors import BadRequest
@@ -20,10 +21,11 @@ from orchestra.features.volume_copies.control.plans.model import (
     ConsecutiveFailures,
     VolumeObserved,
 )
-from orchestra.informers import BY_NODE
+from orchestra.informers import BY_NODE, latest
 from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects import volumes
 from orchestra.objects.kinds import JOB, NODE
+from orchestra.objects.nodes.disk_failure import failed_folders
 from orchestra.objects.volumes import links, snapshots
 from orchestra.objects.volumes.copies import MOVE, read_copies
 from orchestra.objects.volumes.matching import claim_key, is_in_topology
@@ -81,6 +83,20 @@ class VolumeObserver:
         # replications.
         self.memories: dict[str, VolumeMemory] = {}
         self.running_replications = 0
+        # When this leader first saw each failed folder, by node and by folder.
+        self._failed_since_ns: dict[str, dict[str, int]] = {}
+        self.nodes.subscribe(self._node_changed)
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        name = latest(old, new).metadata.name
+        before = self._failed_since_ns.pop(name, {})
+        if folders := failed_folders(new):
+            now_ns = self._context.clock.monotonic_ns()
+            self._failed_since_ns[name] = {folder: before.get(folder, now_ns) for folder in folders}
+
+    def _disk_failed_since_ns(self, volume: storage.PersistentVolume, node: str) -> int | None:
+        by_folder = self._failed_since_ns.get(node)
+        return by_folder.get(dirname(volumes.home_of(volume))) if by_folder else None
 
     def claim(self, volume: storage.PersistentVolume) -> storage.PersistentVolumeClaim | None:
         """Returns the claim that is bound to a volume, if any."""
@@ -151,6 +167,7 @@ class VolumeObserver:
             wall_seconds=clock.wall_ns() // NS_PER_SECOND,
             lease_ns=self._context.lease_ns,
             self_renewal_ns=self._context.sites.self_renewal_ns,
+            disk_failed_since_ns=partial(self._disk_failed_since_ns, volume),
             failures=memory.failures,
             replicated_ns=memory.replicated_ns,
             is_replication_limit_reached=self.running_replications >= CONCURRENT_REPLICATIONS_MAX,

@@ -41,6 +41,7 @@ from orchestra.features.volume_copies.control.plans.planner import plan
 from orchestra.informers import latest
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.nodes.disk_failure import DISK_FAILURE, failed_folders
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE
@@ -77,8 +78,8 @@ def _step_precondition(volume: storage.PersistentVolume | None) -> object:
 
 
 def _scheduling_inputs(node: core.Node) -> object:
-    """Returns the parts of a Node that decide whether pods can be scheduled to it."""
-    return node.spec, node.metadata.labels, node.status.allocatable, is_ready(node)
+    """Returns the parts of a Node that decide whether pods and volumes can be placed on it."""
+    return node.spec, node.metadata.labels, node.status.allocatable, is_ready(node), failed_folders(node)
 
 
 class VolumeCopiesReconciler:
@@ -226,11 +227,7 @@ class VolumeCopiesReconciler:
         if isinstance(step, Wait):
             return requeue_at(step.until_ns, observed.now_ns)
         if isinstance(step, DeletePods | RunCopyCommands):
-            # A step of either type lists the pods that must be deleted first.
-            message = f"Deleted to move, restore or convert volume {key}"
-            for pod in step.pods:
-                if await unless_gone(self._writes.disrupt(key, pod, "VolumeHeld", message)):
-                    self._recorder.record(pod, "Normal", "VolumeHeld", message)
+            await self._delete_pods(key, step)
         if isinstance(step, Write):
             await self._write(observed, step)
         elif isinstance(step, RunCopyCommands):
@@ -251,13 +248,27 @@ class VolumeCopiesReconciler:
                     self._notify(key)
         return ReconcileResult(requeue_after_ns=0)
 
+    async def _delete_pods(self, name: str, step: DeletePods | RunCopyCommands) -> None:
+        reason = "VolumeHeld"
+        message = f"Deleted to move, restore or convert volume {name}"
+        grace_seconds = None
+        if isinstance(step, DeletePods) and step.has_disk_failed:
+            reason = DISK_FAILURE
+            message = f"Deleted so that volume {name} can leave its failed disk"
+            # With 0, the pod would leave the API before it has stopped.
+            grace_seconds = 1
+        for pod in step.pods:
+            if await unless_gone(
+                self._writes.disrupt(name, pod, reason, message, grace_seconds=grace_seconds)
+            ):
+                self._recorder.record(pod, "Normal", reason, message)
+
     async def _run(
         self, observed: VolumeObserved, run: RunCopyCommands, memory: VolumeMemory, results: list[CopyResult]
     ) -> None:
         """Runs a step's commands, and appends their results to `results`.
 
-        It ends early when a command fails, `_step_precondition` changes, or the agent of one of the step's
-        nodes disconnects.
+        It ends early when a command fails, `_step_precondition` changes, or one of the step's nodes is lost.
         """
         from orchestra.objects.volumes.pauses import OTHER_WRITERS, PAUSE_TOO_SHORT
 

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -119,6 +120,12 @@ async def test_a_busy_agent_reports_its_hung_disk_and_then_a_read_only_one(disk:
             await until_reason(client, "DiskHung")
             await client.create(pod("late", ["sleep", "1000"]))
             assert "[DiskFailure]" in (await until_phase(client, "late", "Failed")).status.message
+            # Neither its processes nor its files can go yet.
+            await until(
+                lambda: client.list("pods", "default"),
+                lambda found: "deleted" not in [each.metadata.name for each in found.items],
+            )
+            assert '"ok": false' in await output_of(cluster.server, "status", "-ojson")
             for words in (["status"], ["why", "pod/early"]):
                 await until(
                     lambda words=words: output_of(cluster.server, *words),
@@ -133,6 +140,27 @@ async def test_a_busy_agent_reports_its_hung_disk_and_then_a_read_only_one(disk:
         run("mount", "-oremount,errors=remount-ro", disk.folder)
         Path(f"/sys/fs/ext4/{disk.name}/trigger_fs_error").write_text("test")
         await until_reason(client, "DiskReadOnly")
+
+
+async def test_a_frozen_file_system_blocks_only_the_probe_for_a_freeze(disk: LoopDisk) -> None:
+    folder = str(disk.folder)
+    run("fsfreeze", "--freeze", folder)
+    try:
+        thawed = asyncio.create_task(asyncio.to_thread(readings.wait_until_thawed, folder))
+        await asyncio.to_thread(readings.wait_until_unlocked, folder)
+        await asyncio.wait([thawed], timeout=0.5)
+        assert not thawed.done()
+    finally:
+        run("fsfreeze", "--unfreeze", folder)
+    await thawed
+
+
+def test_what_was_read_during_a_file_system_error_is_not_trusted(disk: LoopDisk) -> None:
+    read = partial(readings.read_file_system, str(disk.folder), None)
+    before = read()
+    assert not readings.has_failed_since(before, read())
+    Path(f"/sys/fs/ext4/{disk.name}/trigger_fs_error").write_text("test")
+    until_blocking(lambda: readings.has_failed_since(before, read()))
 
 
 def test_a_probe_reaches_the_disk_each_time_and_writes_nothing(disk: LoopDisk) -> None:

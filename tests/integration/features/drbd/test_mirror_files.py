@@ -17,7 +17,6 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.features.drbd import file_system
 from orchestra_agent.features.drbd.copy_files import CopyFiles, image_bytes
 from orchestra_agent.features.drbd.mounter import Mounter
-from orchestra_agent.features.drbd.pod_guard import kill_processes
 from orchestra_agent.features.drbd.programs import run
 from orchestra_agent.features.drbd.resource import Resource, are_flushes_redundant
 from orchestra_agent.features.drbd.services import WorkerServices
@@ -25,6 +24,7 @@ from orchestra_agent.features.drbd.status import Device
 from orchestra_agent.features.drbd.steps import CopyLabel
 from orchestra_agent.features.drbd.worker import DrbdWorker
 from orchestra_agent.node.pressure import EvictionSignal
+from orchestra_agent.runtime.pod_processes import kill_processes
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog

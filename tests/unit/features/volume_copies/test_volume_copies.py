@@ -25,6 +25,7 @@ from orchestra.features.volume_copies.control.volume_copies import VolumeCopiesR
 from orchestra.informers import Informers
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
+from orchestra.objects.nodes.disk_failure import FAILED_FOLDERS
 from orchestra.objects.volumes.copies import CONVERT, NO_ROOM, Copies, Task, read_copies, write_copies
 from orchestra.objects.volumes.drbd import Mirror, read_mirror, write_mirror
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE, awaited_copies
@@ -100,7 +101,17 @@ class Site:
             disk.pop(folder, None)
         return CopyResult(kept=command.target in disk)
 
-    async def add(self, **classes):
+    async def fail_disks(self, node, folders):
+        def change(live):
+            live.metadata.annotations[FAILED_FOLDERS] = folders
+
+        await self.objects.mutate(NODE, "", node, change)
+        await asyncio.sleep(0.1)
+
+    async def is_deleted(self, name):
+        return (await self.objects.get(POD, "default", name)).metadata.HasField("deletionTimestamp")
+
+    async def add(self, folder="volumes", **classes):
         for name, class_ in classes.items():
             claim = message(claims.claim(name, volumeName=name, storageClassName=class_))
             claim.metadata.namespace = "default"
@@ -109,7 +120,7 @@ class Site:
                 "name": name,
                 "uid": (await self.objects.create(claim)).metadata.uid,
             }
-            path = {"path": f"volumes/{name}/data" if class_ else "/mine"}
+            path = {"path": f"{folder}/{name}/data" if class_ else "/mine"}
             made = message(claims.volume(name, "n1", local=path, storageClassName=class_, claimRef=ref))
             if class_:
                 made.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
@@ -284,6 +295,93 @@ async def test_an_idle_volume_writes_nothing(site):
     before = site.objects.store.revision
     await asyncio.sleep(LONG)
     assert site.objects.store.revision == before
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "a copy", "a new leader", "a reboot"])
+async def test_a_volume_leaves_a_failed_disk_once_its_pod_has_stopped(site, meanwhile):
+    await running(site, a="twice")
+    (node,) = await site.replicas("a")
+    if meanwhile == "a copy":
+        site.copy_seconds = 100
+        site.write("a", "garbage")
+        await asyncio.sleep(180)
+    await site.fail_disks("n1", "/usb,volumes")
+    site.write("a", "garbage")
+    await asyncio.sleep(110)
+    assert not await site.is_deleted("db")
+    await asyncio.sleep(15)
+    assert await site.is_deleted("db")
+    if meanwhile == "a new leader":
+        await site.lead()
+    elif meanwhile == "a reboot":
+        site.liveness.mark_leaving("n1")
+        site.liveness.disconnected("n1", None, site.clock.monotonic_ns())
+    await asyncio.sleep(LONG)
+    assert await site.places("a") == {"n1"}
+    await site.replace("a")
+    assert await site.places("a") == {node}
+    assert site.disks[node, "a"]["data"] == ()
+    assert await site.replicas("a") == {"n2", "n3"} - {node}
+
+    site.liveness.connected("n1", "", site.clock.monotonic_ns())
+    await site.fail_disks("n1", "")
+    await asyncio.sleep(LONG)
+    (kept,) = read_copies(await site.volume("a")).snapshots
+    assert "garbage" in site.disks["n1", "a"][kept.folder]
+
+
+@pytest.mark.parametrize(
+    ("class_", "folders", "seconds"),
+    [("twice", "volumes", 100), ("twice", "/usb", LONG), ("once", "volumes", LONG)],
+    ids=["briefly", "another disk", "no replica"],
+)
+async def test_a_failed_disk_that_stops_no_pod(site, class_, folders, seconds):
+    await running(site, a=class_)
+    for _ in range(2):
+        await site.fail_disks("n1", folders)
+        await asyncio.sleep(seconds)
+        await site.fail_disks("n1", "")
+    await asyncio.sleep(LONG)
+    assert not await site.is_deleted("db")
+
+
+async def test_a_replica_on_a_failed_disk_is_reported_and_replaced(site):
+    await running(site, a="twice")
+    (node,) = await site.replicas("a")
+    await site.fail_disks(node, "volumes")
+    assert "has a failed disk" in await site.note("a", NO_FAILOVER)
+    await asyncio.sleep(LONG)
+    assert await site.replicas("a") == {"n2", "n3"} - {node}
+    assert await site.note("a", NO_FAILOVER) == ""
+
+
+@pytest.mark.parametrize("cause", ["crash", "disk"])
+async def test_a_replica_on_a_failed_disk_is_not_promoted(site, cause):
+    await running(site, a="twice")
+    (node,) = await site.replicas("a")
+    await site.fail_disks(node, "volumes")
+    if cause == "crash":
+        await site.crash("a")
+    else:
+        await site.fail_disks("n1", "volumes")
+        await asyncio.sleep(LONG)
+    assert await site.places("a") == {"n1"}
+    assert not await site.is_deleted("db")
+    assert "has a failed disk" in await site.note("a", NO_FAILOVER)
+
+
+async def test_a_volume_on_a_sound_disk_follows_with_all_its_writes(site):
+    await site.add("/usb", a="twice")
+    await site.add(b="twice")
+    site.disks["n1", "a", "/usb"]["data"] = ()
+    await site.pod("db", "n1", "ab")
+    await site.fail_disks("n1", "/usb")
+    await asyncio.sleep(125)
+    site.write("b", "paid")
+    await site.replace("ab")
+    (node,) = await site.places("ab")
+    assert node != "n1"
+    assert site.disks[node, "b"]["data"] == ("paid",)
 
 
 async def test_the_claims_of_pods_that_share_one_fail_over_to_one_node(site):

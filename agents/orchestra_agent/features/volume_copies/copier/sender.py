@@ -37,6 +37,7 @@ from orchestra_agent.features.volume_copies.copier.live.changes import (
 from orchestra_agent.features.volume_copies.copier.live.policy import CopyPolicy
 from orchestra_agent.features.volume_copies.copier.live.rounds import Phase, catch_up
 from orchestra_agent.features.volume_copies.copier.tree import BLOCK_HASH, TreeItem
+from orchestra_agent.node.disk_health.readings import has_failed_since, read_file_system
 
 # A draft gets at most this many passes, and fewer if one sends less than `_SMALL_PASS_BYTES`.
 _PASSES_MAX: Final = 4
@@ -51,6 +52,7 @@ def send_tree(frames: FrameStream, root: Path, cache_file: Path, policy: CopyPol
 
     `cache_file` caches the block hashes of the files in `root`. Raises: OrchestraError, OSError.
     """
+    file_system = read_file_system(str(root), None)
     hash_cache = tree.load_hashes(cache_file)
     sender = _Sender(frames, root, hash_cache, policy)
     sender.check_space()
@@ -63,6 +65,9 @@ def send_tree(frames: FrameStream, root: Path, cache_file: Path, policy: CopyPol
         with tracking(root, policy) as tracker:
             sender.send_all()
             result = catch_up(sender, tracker, policy)
+    # A failing file system may skip a folder's entries without an error, and the receiver would drop them.
+    if not policy.allows_inconsistency and has_failed_since(file_system, read_file_system(str(root), None)):
+        raise OrchestraError("the volume's file system has failed, so the copy may be incomplete")
     checksum = tree.checksum(sender.receiver_tree)
     frames.send(end=checksum)
     if sender.hash_cache != hash_cache:

@@ -10,6 +10,9 @@ A failover discards the writes since the last copy, so it happens only if all of
 
 It waits until the node counts as dead, unless the node has been drained: then nothing can be lost.
 
+If the node is lost only because of its disk, no eviction removes the pods. They are deleted here once nothing
+else prevents the failover, and their agent lets them leave the API when they have certainly stopped.
+
 A failover is a task that starts directly in the last stage, INSTALLING, in which the replica becomes the
 volume's data. During that stage the volume is on hold, so that no pod starts with it.
 """
@@ -18,10 +21,12 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.features.volume_copies.control.plans import tasks
 from orchestra.features.volume_copies.control.plans.model import (
     RECONNECT_GRACE_NS,
     CopyStep,
+    DeletePods,
     RunCopyCommands,
     VolumeEvent,
     VolumeObserved,
@@ -58,6 +63,9 @@ def plan(observed: VolumeObserved) -> CopyStep:
         failover_at_ns = lost_since_ns + RECONNECT_GRACE_NS // 2
     if observed.now_ns < failover_at_ns:
         return Wait(failover_at_ns)
+    if bound := [pod for pod in observed.group.pods if pod.spec.nodeName == observed.node]:
+        running = [pod for pod in bound if not is_deleting(pod)]
+        return DeletePods(running, has_disk_failed=True) if running else Wait()
     copies = observed.copies()
     assert copies.replica is not None
     if copies.replica.node != node:
@@ -79,8 +87,9 @@ def plan(observed: VolumeObserved) -> CopyStep:
             f"It has failed over from node {observed.node}, and {loss}. Once that node is back, the snapshot "
             f"before-failover-{task_id} has its data"
         )
+    cause = "has a failed disk" if observed.has_failed_disk(observed.node) else "is lost"
     message = (
-        f"Node {observed.node} is lost. The volume goes on from its replica on node {node}, which {loss}"
+        f"Node {observed.node} {cause}. The volume goes on from its replica on node {node}, which {loss}"
     )
     events = [*ended.events, VolumeEvent("Warning", "VolumeFailover", message)]
     return replace(tasks.begin_install(ended.copies, task), events=events, notice=notice)
@@ -96,10 +105,13 @@ def _is_drained(observed: VolumeObserved, members: list[VolumeObserved]) -> bool
 def why_no_failover(observed: VolumeObserved) -> str:
     """Returns why a replicated volume cannot fail over, or "" if nothing is known to prevent it.
 
-    While no failover is needed, it checks only that all volumes of the group on this node are replicated.
+    While no failover is needed, it checks only the replica's disk, and that all volumes of the group on this
+    node are replicated.
     """
     if not observed.is_connected(observed.node) and _needs_failover(observed):
         return _target(observed)[1]
+    if observed.has_failed_disk(_replica_node(observed)):
+        return _why_stuck(observed, observed)
     return next(
         (_why_stuck(observed, each) for each in members_on_same_node(observed) if not each.is_replicated), ""
     )
@@ -107,6 +119,8 @@ def why_no_failover(observed: VolumeObserved) -> str:
 
 def _needs_failover(observed: VolumeObserved) -> bool:
     """Whether the volume has waiting pods and none left on its node, and nothing else is handling that.
+
+    Pods on a failed disk count as waiting, as long as their agent is there to stop them.
 
     A hold without a task has been set by something other than this controller, and prevents a failover.
     """
@@ -118,7 +132,8 @@ def _needs_failover(observed: VolumeObserved) -> bool:
     ):
         return False
     pods = observed.group.pods
-    return bool(pods) and all(pod.spec.nodeName != observed.node for pod in pods)
+    is_agent_connected = observed.disconnected_since_ns(observed.node) is None
+    return bool(pods) and (is_agent_connected or all(pod.spec.nodeName != observed.node for pod in pods))
 
 
 def _installing_node(observed: VolumeObserved) -> str:
@@ -160,6 +175,8 @@ def _why_stuck(observed: VolumeObserved, member: VolumeObserved) -> str:
         return why
     if not node:
         return f"{member.claim} has no replica yet"
+    if member.has_failed_disk(node):
+        return f"node {node}, which has the replica of {member.claim}, has a failed disk"
     if replica_state(member) == OWED:
         return (
             f"the pods of {member.claim} or their node were stopped in good order, and the replica may "

@@ -2,6 +2,8 @@
 
 It does not matter who has evicted the pods, so `kubectl drain` moves volumes too. The move begins after the
 final copy, so the replica is complete even if the node is switched off in the middle.
+
+A volume is also handed over once another volume of its pods has left a failed disk of the same node.
 """
 
 import zlib
@@ -39,16 +41,23 @@ def _task_id(observed: VolumeObserved, node: str) -> str:
 
 
 def _is_wanted(observed: VolumeObserved) -> bool:
-    """Whether the volume has pods, and only the cordon of its node keeps them from starting there."""
+    """Whether the volume has pods, and only its node's cordon or failed disk keeps them from starting."""
     if not observed.is_replicated or not observed.pods or any(pod.spec.nodeName for pod in observed.pods):
         return False
     pods = observed.group.pods
-    return (
-        observed.is_connected(observed.node)
-        and not observed.is_leaving(observed.node)
-        and all(pod.spec.nodeName != observed.node for pod in pods)
-        and not all(any(tolerates(each, _CORDON) for each in pod.spec.tolerations) for pod in pods)
-        and any(node.spec.unschedulable for node in observed.nodes() if node.metadata.name == observed.node)
+    if not observed.is_connected(observed.node) or observed.is_leaving(observed.node):
+        return False
+    if any(pod.spec.nodeName == observed.node for pod in pods):
+        return False
+    if any(
+        each.node != observed.node and each.has_failed_disk(observed.node) for each in observed.group.others
+    ):
+        return True
+    is_cordoned = any(
+        node.spec.unschedulable for node in observed.nodes() if node.metadata.name == observed.node
+    )
+    return is_cordoned and not all(
+        any(tolerates(each, _CORDON) for each in pod.spec.tolerations) for pod in pods
     )
 
 

@@ -5,6 +5,8 @@ See docs/how-to/volume-copies.md. The plans use these terms:
 - The *record* (`Copies`) is an annotation of the PersistentVolume. It lists the snapshots, the replica, the
   pending clean-up, and the current *task*: a move, a snapshot, a restore or a failover.
 - The *replica* is a periodic copy on a second node, for a volume whose StorageClass asks for that.
+- A node is *lost* while its agent is disconnected. For a replicated volume, it is also lost while the disk
+  that has, or would have, this volume's files there has failed.
 
 Times named *_ns are monotonic.
 """
@@ -136,6 +138,8 @@ class DeletePods:
     """A step that deletes pods, so that they stop using the volume."""
 
     pods: Sequence[core.Pod]
+    # Whether the volume's disk has failed. The pods then have nothing to save, and get no time for it.
+    has_disk_failed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,8 +185,8 @@ class VolumeObserved:
     pods: Sequence[core.Pod]
     # Returns all nodes of the cluster.
     nodes: Callable[[], Sequence[core.Node]]
-    # Returns the time since which a node has been lost, or None if it is connected.
-    lost_since_ns: Callable[[str], int | None]
+    # Returns the time since which a node's agent has been disconnected, or None if it is connected.
+    disconnected_since_ns: Callable[[str], int | None]
     # The parameters of the volume's StorageClass.
     parameters: Mapping[str, str]
     now_ns: int
@@ -206,6 +210,8 @@ class VolumeObserved:
     pod_ended_ns: int | None = None
     # The nodes that had no disk space for the replica.
     full_nodes: Collection[str] = ()
+    # Returns the time since which a node's disk for this volume has taken no writes, or None if it works.
+    disk_failed_since_ns: Callable[[str], int | None] = lambda node: None
     # Returns whether a node's agent has announced that it or its machine is stopping.
     is_leaving: Callable[[str], bool] = lambda node: False
     # Returns for how long a node that was lost at the given time may renew its own lease, because its site
@@ -250,8 +256,28 @@ class VolumeObserved:
 
     def dead_at_ns(self, node: str, lost_since_ns: int) -> int:
         """Returns when a lost node counts as *dead*: it has been lost for long enough to allow a failover."""
-        lease_ns = self.lease_ns + self.self_renewal_ns(node, lost_since_ns)
-        return lost_since_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(lease_ns))
+        dead_ns = lost_since_ns + self.parameter_ns(FAILOVER_SECONDS)
+        disconnected_ns = self.disconnected_since_ns(node)
+        if disconnected_ns is None:
+            # No lease has to expire, because the agent reports when its pods have stopped.
+            return dead_ns
+        lease_ns = self.lease_ns + self.self_renewal_ns(node, disconnected_ns)
+        return max(dead_ns, disconnected_ns + safe_after_ns(lease_ns))
+
+    def has_failed_disk(self, node: str) -> bool:
+        """Whether a node is lost because of its disk."""
+        return self.disk_failed_since_ns(node) is not None and self.is_replicated
+
+    def lost_since_ns(self, node: str) -> int | None:
+        """Returns the time since which a node has been lost, or None."""
+        times_ns = [self.disconnected_since_ns(node)]
+        if self.has_failed_disk(node):
+            times_ns.append(self.disk_failed_since_ns(node))
+        return min((each for each in times_ns if each is not None), default=None)
+
+    def how_lost(self, node: str) -> str:
+        """Returns the end of a sentence about a lost node."""
+        return "has a failed disk" if self.has_failed_disk(node) else "is not connected"
 
     @property
     def node(self) -> str:
@@ -263,7 +289,7 @@ class VolumeObserved:
         return read_copies(self.volume)
 
     def is_connected(self, *nodes: str) -> bool:
-        """Whether the agents of all these nodes are connected."""
+        """Whether none of these nodes is lost."""
         return all(self.lost_since_ns(node) is None for node in nodes)
 
     def command(
@@ -321,7 +347,7 @@ class VolumeObserved:
     def why_unfit(self, node: core.Node) -> str:
         """Returns why the volume's pods could not follow it to a node now, or "" if they could."""
         if not self.is_connected(node.metadata.name):
-            return "is not connected"
+            return self.how_lost(node.metadata.name)
         if node.spec.unschedulable:
             return "is cordoned"
         return self.why_ruled_out(node, include_transient_taints=True) or self.why_unschedulable(node)

@@ -63,6 +63,8 @@ def _pods_on_node(observed: VolumeObserved) -> list[core.Pod]:
 def _is_stopping(observed: VolumeObserved) -> bool:
     """Whether the volume's pods, or the node that they run on, are being stopped gracefully."""
     pods = _pods_on_node(observed)
+    if observed.has_failed_disk(observed.node):
+        return False
     if observed.is_leaving(observed.node) or observed.is_absent_after_planned_stop:
         return bool(pods)
     return observed.is_connected(observed.node) and any(map(is_deleting, pods))
@@ -77,9 +79,8 @@ def replica_state(observed: VolumeObserved) -> str:
     lost_ns = observed.lost_since_ns(observed.node)
     ended_ns = observed.pod_ended_ns
     # A pod that ends after its node has crashed was evicted, which is not a graceful stop.
-    has_ended = ended_ns is not None and (
-        lost_ns is None or ended_ns < lost_ns or observed.is_leaving(observed.node)
-    )
+    is_leaving = observed.is_leaving(observed.node) and not observed.has_failed_disk(observed.node)
+    has_ended = ended_ns is not None and (lost_ns is None or ended_ns < lost_ns or is_leaving)
     has_ended_since_copy = has_ended and (
         observed.replication_begun_ns is None or (ended_ns or 0) >= observed.replication_begun_ns
     )
@@ -161,7 +162,8 @@ def why_no_final_copy(observed: VolumeObserved) -> str:
     copies = observed.copies()
     lost_ns = observed.lost_since_ns(observed.node)
     if lost_ns is not None:
-        return "the node is not connected" if observed.now_ns > lost_ns + RECONNECT_GRACE_NS else ""
+        is_lasting = observed.now_ns > lost_ns + RECONNECT_GRACE_NS
+        return f"the node {observed.how_lost(observed.node)}" if is_lasting else ""
     failures = observed.failures.get(FAILURE_KEY) or observed.failures.get(
         failure_key_of(copies.replica_node)
     )

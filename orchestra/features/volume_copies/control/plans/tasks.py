@@ -138,7 +138,7 @@ def problem_of(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[st
     for node in nodes:
         if (lost_ns := observed.lost_since_ns(node)) is not None:
             timeout_ns = NODE_TIMEOUT_NS if task.stage == record.COPYING else NODE_TIMEOUT_ON_HOLD_NS
-            return f'node "{node}" is not connected', lost_ns + timeout_ns
+            return f'node "{node}" {observed.how_lost(node)}', lost_ns + timeout_ns
     # A failure of the chores on the task's node also counts as a problem of the task.
     failures = observed.failures.get(failure_key_of(task)) or observed.failures.get(
         cleanup.failure_key_of(task.node)
@@ -298,7 +298,7 @@ def _is_left_behind(observed: VolumeObserved, task: Task, pod: core.Pod) -> bool
         task.verb == record.RESTORE
         and is_deleting(pod)
         and node != task.node
-        and not observed.is_connected(node)
+        and observed.disconnected_since_ns(node) is not None
     )
 
 
