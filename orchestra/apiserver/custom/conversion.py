@@ -13,6 +13,7 @@ from orchestra.apiserver.admission.contract import run_in_thread_if_long
 from orchestra.apiserver.admission.webhooks import advice
 from orchestra.apiserver.authors import AUTHOR
 from orchestra.apiserver.extension_client import ExtensionClient, FailureCause, RemoteError
+from orchestra.apiserver.turns import waiting_for_webhook
 from orchestra.base.errors import InternalError
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.copying import copy_of
@@ -95,7 +96,7 @@ class Converter:
             body = await run_in_thread_if_long(
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
             )
-            with AUTHOR.get().waiting():
+            with AUTHOR.get().waiting(), waiting_for_webhook():
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
                 )

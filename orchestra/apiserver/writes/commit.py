@@ -20,6 +20,7 @@ from orchestra.apiserver.encoding import ObjectDecoder, encode_for_storage
 from orchestra.apiserver.guarded_store import CommitResult, GuardedStore
 from orchestra.apiserver.lists.lister import ObjectLister
 from orchestra.apiserver.reservations import ReservationSet
+from orchestra.apiserver.turns import pass_turn_for_commit
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, TooLarge, Unavailable
 from orchestra.base.fast_frozen import fast_frozen
@@ -234,6 +235,7 @@ class Committer:
             commit = await self.put_new(request.kind, {key: data}, compare, extra_ops, read_on_failure)
         else:
             pending_write = self.pipeline.begin(kv, data)
+            pass_turn_for_commit()
             succeeded = False
             try:
                 commit = await self._store.commit(

@@ -1,7 +1,7 @@
 """Repeats a write after a conflict.
 
 If another write came between the reads and the transaction, `Retrier` asks its caller for a new request, and
-passes it through the write chain again.
+passes it through the write chain again. The writers of one object take turns (`apiserver/turns.py`).
 """
 
 import asyncio
@@ -13,6 +13,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.apiserver.encoding import ObjectDecoder, UnreadableObject
 from orchestra.apiserver.guarded_store import GuardedStore
+from orchestra.apiserver.turns import Contender, Lines
 from orchestra.apiserver.writes.chain import WriteChain
 from orchestra.apiserver.writes.commit import (
     WriteConflict,
@@ -56,6 +57,7 @@ class Retrier:
         self._chain = chain
         self._pipeline = pipeline
         self._rng = rng
+        self._lines = Lines(rng)
 
     async def read(self, kind: Kind, namespace: str, name: str) -> KeyValue:
         """Reads the stored entry of one object. Raises: BadRequest, NotFound."""
@@ -113,18 +115,23 @@ class Retrier:
         read = await self.read(kind, namespace, name)
         kv: KeyValue | None = read
         backoff = None
-        for conflicts in range(WRITE_TRIES):
-            if kv is None:
-                raise not_found(kind.resource, name)
-            written = await self._attempt_on_pending(kind, kv.key, attempt) if pipelined else None
-            written = written or await self._attempt_once(kind, kv, attempt)
-            if isinstance(written, Written):
-                return written
-            kv = written.kv
-            if conflicts >= WRITE_TRIES_WITHOUT_BACKOFF:
-                backoff = backoff or Backoff(initial_ms=1, limit_ms=100, rng=self._rng)
-                await asyncio.sleep(backoff.next_ms() / 1000)
-                kv = await self._store.get(read.key)
+        with Contender(self._lines, read.key) as writer:
+            for conflicts in range(WRITE_TRIES):
+                if kv is None:
+                    raise not_found(kind.resource, name)
+                if await writer.take_turn():
+                    written = await self._attempt_after_others(kind, kv, attempt, writer, pipelined)
+                else:
+                    written = await self._attempt_once(kind, kv, attempt)
+                if isinstance(written, Written):
+                    writer.committed(int(written.obj.metadata.resourceVersion))
+                    return written
+                writer.end_attempt()
+                kv = written.kv
+                if conflicts >= WRITE_TRIES_WITHOUT_BACKOFF:
+                    backoff = backoff or Backoff(initial_ms=1, limit_ms=100, rng=self._rng)
+                    await asyncio.sleep(backoff.next_ms() / 1000)
+                    kv = await self._store.get(read.key)
         raise conflict_error(kind, name)
 
     async def run_optimistically(
@@ -137,9 +144,13 @@ class Retrier:
         accepted only after a linearizable read has confirmed the object. `attempt` must have no side effects.
         """
         key = kind.key(namespace, name).encode()
-        if (kv := await self._store.get(key, serializable=True)) is not None:
+        # While the object has other writers, the local copy is about to be outdated.
+        kv = None if key in self._lines.by_key else await self._store.get(key, serializable=True)
+        if kv is not None:
             try:
-                written = await self._attempt_once(kind, kv, attempt)
+                with Contender(self._lines, key) as writer:
+                    await writer.take_turn()
+                    written = await self._attempt_once(kind, kv, attempt)
             except (BadRequest, Conflict, Forbidden, Invalid):
                 if await self._store.get(key) == kv:
                     raise
@@ -150,6 +161,28 @@ class Retrier:
                 ):
                     return written
         return await self.run(kind, namespace, name, attempt)
+
+    async def _attempt_after_others(
+        self,
+        kind: Kind[ObjectT],
+        known: KeyValue,
+        attempt: Attempt[ObjectT],
+        writer: Contender,
+        pipelined: bool,
+    ) -> Written[ObjectT] | WriteConflict:
+        """Makes an attempt on what the writers before this one have made of the entry `known`."""
+        written = await self._attempt_on_pending(kind, known.key, attempt) if pipelined else None
+        if written is not None:
+            return written
+        await writer.wait_for_commits()
+        # `known` was current after the request began, so any entry that is no older is recent enough.
+        kv = await self._store.get(known.key, serializable=True)
+        if kv is None or kv.mod_revision < known.mod_revision:
+            kv = await self._store.get(known.key)
+        if kv is None:
+            return WriteConflict(None)
+        writer.saw(kv.mod_revision)
+        return await self._attempt_once(kind, kv, attempt)
 
     async def _attempt_once(
         self, kind: Kind[ObjectT], kv: KeyValue, attempt: Attempt[ObjectT]

@@ -16,6 +16,7 @@ from orchestra.apiserver.admission.reviewing import Reviewer
 from orchestra.apiserver.admission.webhooks.calling import WebhookCaller, audit_key, values_max
 from orchestra.apiserver.admission.webhooks.hooks import Hook, WebhookIndex
 from orchestra.apiserver.extension_client import ExtensionClient
+from orchestra.apiserver.turns import waiting_for_webhook
 from orchestra.base.errors import ApiError, BadRequest, Invalid
 from orchestra.base.excused_waits import excused_wait
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
@@ -66,7 +67,7 @@ class WebhookReviewer(Reviewer):
         has_changed = False
         await attributes.check_preconditions()
         try:
-            with attributes.author.waiting(), excused_wait():
+            with attributes.author.waiting(), waiting_for_webhook(), excused_wait():
                 operations = await self.calls.call(hook, attributes, resource, round_)
             if operations:
                 has_changed = await self._patch(hook, attributes, resource, operations)
@@ -129,7 +130,7 @@ class WebhookReviewer(Reviewer):
             except ApiError as error:
                 errors.append(error)
 
-        with attributes.author.waiting(), excused_wait():
+        with attributes.author.waiting(), waiting_for_webhook(), excused_wait():
             for _, resource in matching:
                 # This caches the objects' encoded JSON, so that the concurrent calls do not each encode them.
                 await attributes.encoded_documents(resource)
@@ -150,7 +151,7 @@ async def _resource_if_matching(hook: Hook, attributes: Attributes) -> Resource 
     await import_in_thread("orchestra.apiserver.admission.expressions")
     from orchestra.apiserver.admission.expressions import conditions_hold
 
-    with attributes.author.waiting():
+    with attributes.author.waiting(), waiting_for_webhook():
         outcome = await conditions_hold(hook.spec.matchConditions, attributes, resource)
     # Unlike in Kubernetes, a write that registers a node ignores a webhook's failure whatever its
     # failurePolicy, since the webhook's pod may be on that node. Only such a write has a total time limit
