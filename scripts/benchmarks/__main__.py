@@ -47,7 +47,7 @@ from scripts.benchmarks import (
     waking,
 )
 from scripts.benchmarks.figures import Figure, Incomplete
-from scripts.benchmarks.scale import rate, real_agent
+from scripts.benchmarks.scale import backoff, rate, real_agent
 from scripts.benchmarks.scale import run as scale
 from scripts.benchmarks.small_machine.run import small_machine
 from scripts.harness.own_network import own_network
@@ -80,6 +80,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "csi_new_claim_pod_start_ms": csi_volumes.csi_pod_start_ms,
     "pod_overhead_mb": node.pod_overhead_mb,
     "pods_per_s": rate.pods_per_s,
+    "backoff_overrun_ms": backoff.backoff_overrun_ms,
     "scale": scale.scale,
     "large_cluster_agent_mb": real_agent.large_cluster_agent_mb,
     "schedule_per_s": placement.schedule_per_s,
