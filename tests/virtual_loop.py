@@ -8,11 +8,13 @@ number, so that a set of them has one order.
 import asyncio
 import contextvars
 import itertools
+import random
 import traceback
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from orchestra.base.units import NS_PER_SECOND
+from orchestra.base.clock import Clock
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 
 T = TypeVar("T")
 
@@ -28,6 +30,28 @@ class Deadlock(AssertionError):
 
 class Livelock(AssertionError):
     """Time stands still though work goes on."""
+
+
+class UnsteadyClock:
+    """A clock on virtual time that also advances between two readings within one step, as a real one does.
+
+    It is up to a millisecond behind or ahead of the loop. So a timer may fire before its time, as in uvloop,
+    and that time may then pass between any two readings. The seed decides when.
+    """
+
+    def __init__(self, steady: Clock, seed: int = 0) -> None:
+        self._steady = steady
+        self._rng = random.Random(seed)
+        self._last_ns = 0
+
+    def monotonic_ns(self) -> int:
+        now_ns = self._steady.monotonic_ns()
+        step_ns = self._rng.randrange(NS_PER_MS // 2)
+        self._last_ns = min(max(self._last_ns, now_ns - NS_PER_MS) + step_ns, now_ns + NS_PER_MS)
+        return self._last_ns
+
+    def wall_ns(self) -> int:
+        return self._steady.wall_ns() + self.monotonic_ns() - self._steady.monotonic_ns()
 
 
 def carry_out(job: Callable[[], T], done: asyncio.Future[T]) -> None:

@@ -191,15 +191,25 @@ class DeviceClaims:
             self._extended.end_hold(uid)
             return None
         now_ns = self._clock.monotonic_ns()
-        if uid in self._releasing or now_ns < self._paused_until_ns.get(uid, 0):
-            return DeviceNeeds("its resourceclaims are being deallocated", is_transient=True)
+        paused_until_ns = self._paused_until_ns.get(uid, 0)
+        if uid in self._releasing or now_ns < paused_until_ns:
+            return DeviceNeeds(
+                "its resourceclaims are being deallocated",
+                is_transient=True,
+                retry_at_ns=paused_until_ns if now_ns < paused_until_ns else None,
+            )
         if self._extended.is_under_way(pod):
             return DeviceNeeds("its extended claim is being created", is_transient=True, is_partial=True)
         self._extended.end_hold(uid)
         if self._extended.is_inconsistent(pod):
             return DeviceNeeds("its extended claim is being replaced", is_transient=True)
-        now_seconds = self._clock.wall_ns() // NS_PER_SECOND
-        needs = find_claims(pod, partial(self._claims.get, pod.metadata.namespace), now_seconds)
+        wall_ns = self._clock.wall_ns()
+        needs = find_claims(pod, partial(self._claims.get, pod.metadata.namespace), wall_ns // NS_PER_SECOND)
+        if needs.awaited:
+            deadlines_ns = (each * NS_PER_SECOND for each in filter(None, map(deadline_of, needs.allocated)))
+            needs.retry_at_ns = min(
+                (now_ns + at - wall_ns for at in deadlines_ns if at > wall_ns), default=None
+            )
         needs.class_resources = class_resources
         if (needs.unallocated or class_resources) and self._pacing.must_pause(pod, now_ns):
             return DeviceNeeds("the search for its devices pauses", is_transient=True, is_partial=True)
@@ -255,6 +265,8 @@ class DeviceClaims:
 
         `node` is the node on which it waits for its volumes, devices or victims, or None if none fits.
         """
+        if needs.retry_at_ns is not None:
+            self._cache().queue.retry_by(name_of(pod), needs.retry_at_ns)
         if node is None:
             return self._writes_without_node(pod, needs)
         self._pacing.forget(pod)
@@ -267,17 +279,10 @@ class DeviceClaims:
         if needs.awaited:
             message = f"waiting for binding conditions for device on node {node}: {needs.awaited}"
             self._recorder.record(pod, "Normal", "BindingConditionsPending", message)
-            self._retry_at_deadline(pod, needs.allocated)
         if not needs.unallocated:
             return []
         # The pod's volumes or devices are about to be prepared for this node, so it must keep the devices.
         return [partial(self._reserve, self._assume(pod, needs, node))]
-
-    def _retry_at_deadline(self, pod: core.Pod, claims: Sequence[resource.ResourceClaim]) -> None:
-        """Makes a pod notice in time that binding conditions have timed out."""
-        for deadline in filter(None, map(deadline_of, claims)):
-            if (left_ns := deadline * NS_PER_SECOND - self._clock.wall_ns()) > 0:
-                self._cache().queue.retry_by(name_of(pod), self._clock.monotonic_ns() + left_ns)
 
     def _writes_without_node(self, pod: core.Pod, needs: DeviceNeeds) -> list[Write]:
         """Returns the write that frees a pod's claims, if its next attempt would then have more choice."""
@@ -291,7 +296,6 @@ class DeviceClaims:
             self._waiting[name_of(pod)] = queue.rank(name_of(pod))
         if needs.failed:
             self._paused_until_ns[uid] = now_ns + _PAUSE_AFTER_FAILURE_NS
-        if now_ns < self._paused_until_ns.get(uid, 0):
             queue.retry_by(name_of(pod), self._paused_until_ns[uid])
         if uid in self._releasing or self._extended.is_under_way(pod):
             return []

@@ -34,7 +34,7 @@ from tests.simulation.group import world as group
 from tests.simulation.processes import Process, Timeline
 from tests.store_hashes import state_hash
 from tests.unit.store.samples import default_cidr
-from tests.virtual_loop import WALL_START_NS
+from tests.virtual_loop import WALL_START_NS, UnsteadyClock
 from tests.webhook_servers import Servers
 
 SETTINGS = MemberSettings(
@@ -159,8 +159,9 @@ class Master(group.Node):
         world.say(f"{process.name} is open at {member.status().applied_index}")
         settings = MasterSettings(self.name, Path("/data"), self.address, 400)
         backend = EmbeddedBackend(settings, member, None, self._ask_hello)
-        clock = MachineClock(process, world.timeline, lambda: self.skew_ns)
-        rng = random.Random(self._rng.getrandbits(64))
+        seed = self._rng.getrandbits(64)
+        clock = UnsteadyClock(MachineClock(process, world.timeline, lambda: self.skew_ns), seed)
+        rng = random.Random(seed)
         try:
             async with Supervisor("master", rng=rng) as supervisor:
                 objects = ObjectStore(backend.store, clock=clock, rng=rng)

@@ -9,6 +9,7 @@ from typing import Any
 
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.apiserver.defined_kinds import DefinedKinds
+from orchestra.base.clock import Clock
 from orchestra.control.agents.feeds import loads
 from orchestra.control.agents.feeds.load_resampling import LoadResampler
 from orchestra.control.controllers.autoscaling.plans import behavior, replica_calculator
@@ -22,6 +23,8 @@ from orchestra.control.controllers.garbage_collection.plans.garbage_collector im
 from orchestra.control.controllers.node import health
 from orchestra.control.controllers.node.health import NodeHealth
 from orchestra.control.controllers.node.plans.lifecycle import Disruption
+from orchestra.control.controllers.workloads.backoff import PodBackoff
+from orchestra.control.controllers.workloads.plans import backoff
 from orchestra.master.control_plane import ControlPlane
 from orchestra.store.kv.election import LEADER_KEY
 from orchestra.store.mvcc.machine import KvStateMachine
@@ -83,6 +86,23 @@ def _unknown_is_absent(real: Any) -> Any:
     return state
 
 
+def _backoff_read_twice() -> "tuple[_Patch, ...]":
+    """A reconcile takes its next time from a later reading of the clock than its plan."""
+    clocks: list[Clock] = []
+
+    def state_of(real: Any) -> Any:
+        def remembering(self: PodBackoff, owner: Any) -> Any:
+            clocks[:] = [self._clock]
+            return real(self, owner)
+
+        return remembering
+
+    def next_change_ns(real: Any) -> Any:
+        return lambda state: real(backoff.state_at(state, clocks[0].monotonic_ns()))
+
+    return (PodBackoff, "state_of", state_of), (backoff, "next_change_ns", next_change_ns)
+
+
 # Owner, attribute, and a function that makes the replacement from the original.
 _Patch = tuple[Any, str, Callable[[Any], Any]]
 _MUTANTS: dict[str, tuple[_Patch, ...]] = {
@@ -117,6 +137,7 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
             lambda real: lambda *given, **named: real(*given, **named | {"floor": 0}),
         ),
     ),
+    "the back-off is read twice": _backoff_read_twice(),
     "reads do not wait": ((ReplicatedLog, "read_barrier", lambda real: _reads_at_once),),
     "a definition is no precondition": ((DefinedKinds, "admit", lambda real: _nothing),),
     "a master does not catch up": (

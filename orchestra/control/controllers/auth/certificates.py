@@ -94,7 +94,7 @@ class SigningReconciler:
             await self._writes.write_status(
                 key, request, (await self._signed_or_failed(request, now_ns)).status
             )
-        return requeue_at(expires_ns, now_ns)
+        return requeue_at(expires_ns, self._clock.wall_ns())
 
     async def _signed_or_failed(
         self, request: CertificateSigningRequest, now_ns: int

@@ -67,7 +67,9 @@ DONE = ReconcileResult()
 def requeue_at(at_ns: int | None, now_ns: int, *, cooldown_ns: int = 0) -> ReconcileResult:
     """Returns a result that requeues the key at `at_ns`, or not at all if that is None.
 
-    `at_ns` and `now_ns` must be readings of the same clock.
+    `at_ns` must come from the same reading of the clock as the decision to wait: with a later reading, a time
+    that has just passed would be neither acted on nor waited for. `now_ns` is of the same clock, read after
+    the reconcile's last `await`. A timer may fire a little early, so each reconcile returns its time again.
     """
     return ReconcileResult(None if at_ns is None else max(0, at_ns - now_ns), cooldown_ns)
 

@@ -104,7 +104,9 @@ class BudgetsReconciler:
         expiries = (
             ns_of(since) + budgets.DISRUPTED_POD_TIMEOUT_NS for since in status.disruptedPods.values()
         )
-        return requeue_at(min(expiries, default=None), now_ns, cooldown_ns=cooldown_ns_for(len(selected)))
+        return requeue_at(
+            min(expiries, default=None), self._clock.wall_ns(), cooldown_ns=cooldown_ns_for(len(selected))
+        )
 
 
 def _budget_inputs(owner: ApiObject) -> object:

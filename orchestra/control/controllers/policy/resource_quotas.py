@@ -146,7 +146,7 @@ class QuotasReconciler:
         if updated.status != quota.status:
             await self._context.objects.update(updated, subresource="status")
         next_ns = min(filter(None, expiries_ns), default=None)
-        return requeue_at(next_ns, now_ns, cooldown_ns=cooldown_ns_for(object_count))
+        return requeue_at(next_ns, self._context.clock.wall_ns(), cooldown_ns=cooldown_ns_for(object_count))
 
     async def _with_claims(self, used: Amounts, quota: core.ResourceQuota, now_ns: int) -> Amounts:
         """Returns `used` plus what ResourceClaims use of the quota's extended resources.

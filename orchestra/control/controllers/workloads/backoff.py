@@ -54,7 +54,10 @@ class PodBackoff:
         dependents.cache.subscribe(self._pod_changed)
 
     def state_of(self, owner: WorkloadObject) -> BackoffState:
-        """Returns the current state of an owner. The back-off of an owner with zero replicas is reset."""
+        """Returns the current state of an owner. The back-off of an owner with zero replicas is reset.
+
+        A reconcile takes its plan and its next time from one result, since a wait may end between two calls.
+        """
         uid = owner.metadata.uid
         now_ns = self._clock.monotonic_ns()
         condition = next((c for c in owner.status.conditions if c.reason == backoff.REASON), None)
@@ -73,15 +76,14 @@ class PodBackoff:
             self._states[uid] = state
         return state
 
-    def set_held(self, owner: WorkloadObject, count: int) -> None:
-        """Sets how many replacement pods are held. After a scale-down, fewer replacements are needed."""
-        state = self._states.get(owner.metadata.uid)
-        if state is not None and state.held != count:
-            self._states[owner.metadata.uid] = replace(state, held=count)
+    def set_held(self, owner: WorkloadObject, planned_from: BackoffState, count: int) -> None:
+        """Sets how many replacement pods are held. After a scale-down, fewer replacements are needed.
 
-    def next_change_ns(self, owner: WorkloadObject) -> int | None:
-        """Returns the monotonic time at which the back-off needs the owner to be reconciled, or None."""
-        return backoff.next_change_ns(self._states.get(owner.metadata.uid, NO_BACKOFF))
+        Does nothing if the number has changed since `planned_from`, because `count` is then outdated.
+        """
+        state = self._states.get(owner.metadata.uid)
+        if state is not None and state.held == planned_from.held != count:
+            self._states[owner.metadata.uid] = replace(state, held=count)
 
     @contextmanager
     def intentional_deletion(self, pod: core.Pod) -> Iterator[None]:

@@ -93,10 +93,7 @@ class ReplicasReconciler:
         observed = await self._observe(owner, state.held)
         now_ns = self._clock.wall_ns()
         plan = await run_time_sliced(replica_sets.plan_in_steps(observed, now_ns))
-        # Other tasks may have run during the planning. If they have changed the number of delayed
-        # replacements, the plan's number is outdated and must not overwrite it.
-        if self._backoff.state_of(owner).held == state.held:
-            self._backoff.set_held(owner, plan.held)
+        self._backoff.set_held(owner, state, plan.held)
         changes = await self._control.apply(owner, plan.actions)
         failure = None
         has_backed_off = state.round > 0
@@ -121,7 +118,7 @@ class ReplicasReconciler:
         # Reconcile again when the next ready pod becomes available, or when the back-off ends or is reset.
         availability_requeue = requeue_at(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
         return earliest_requeue(
-            availability_requeue, requeue_at(self._backoff.next_change_ns(owner), self._clock.monotonic_ns())
+            availability_requeue, requeue_at(backoff.next_change_ns(state), self._clock.monotonic_ns())
         )
 
     async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:

@@ -86,10 +86,8 @@ class StatefulSetReconciler:
         if owner is None or owner.metadata.HasField("deletionTimestamp"):
             return DONE
         history = await self._history.ensure(owner)
-        delayed_replacement_count = self._backoff.state_of(owner).held
-        observed = StatefulSetObserved(
-            owner, self._dependents.owned_or_adoptable(owner), history, delayed_replacement_count
-        )
+        state = self._backoff.state_of(owner)
+        observed = StatefulSetObserved(owner, self._dependents.owned_or_adoptable(owner), history, state.held)
         plan = stateful_sets.plan(observed, self._clock.wall_ns())
         actions, name_conflict = self._without_blocked_pods(owner, plan.actions)
         await self._claims.apply_retention_policy(owner, actions, plan.waiting)
@@ -97,7 +95,7 @@ class StatefulSetReconciler:
         # The status counts the pods as they are after these changes, which the cache does not show yet.
         pods = [pod for pod in actions.ownership.owned if pod.metadata.uid not in changes.deleted]
         pods += [*changes.terminating, *changes.created]
-        failure = self._failure(owner, actions, changes.error) or name_conflict
+        failure = self._failure(owner, actions, state, changes.error) or name_conflict
         status = stateful_sets.status(observed, pods, failure, self._clock.wall_ns())
         if status != owner.status:
             await self._writes.write_status(key, owner, status)
@@ -109,7 +107,7 @@ class StatefulSetReconciler:
         )
         # The set is also reconciled when the delay of its replacements ends, or its back-off is reset.
         return earliest_requeue(
-            availability_requeue, requeue_at(self._backoff.next_change_ns(owner), self._clock.monotonic_ns())
+            availability_requeue, requeue_at(backoff.next_change_ns(state), self._clock.monotonic_ns())
         )
 
     def _without_blocked_pods(
@@ -159,14 +157,17 @@ class StatefulSetReconciler:
         return changes
 
     def _failure(
-        self, owner: apps.StatefulSet, actions: PodActions, error: ApiError | None
+        self,
+        owner: apps.StatefulSet,
+        actions: PodActions,
+        state: backoff.BackoffState,
+        error: ApiError | None,
     ) -> ReplicaFailure | None:
         """Returns the content of the ReplicaFailure condition, or None if there is no failure to report."""
         # AlreadyExists only means that a cache is out of date.
         if error is not None and not isinstance(error, AlreadyExists) and not is_namespace_terminating(error):
             is_delete = actions.delete and not actions.create
             return ReplicaFailure("FailedDelete" if is_delete else "FailedCreate", str(error))
-        state = self._backoff.state_of(owner)
         if state.round and sum(map(is_ready, actions.ownership.owned)) < owner.spec.replicas:
             return ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         return None

@@ -108,6 +108,8 @@ class DeviceNeeds:
     class_resources: tuple[str, ...] = ()
     # The binding condition of an allocated device for which the pod has to wait, or "".
     awaited: str = ""
+    # The monotonic time at which a pause ends or `awaited` times out. It may have passed since the attempt.
+    retry_at_ns: int | None = None
     # The allocated claims whose binding conditions have failed or timed out.
     failed: list[resource.ResourceClaim] = field(default_factory=list)
     # The successful search on each node that needs one, by the node's name.

@@ -20,6 +20,7 @@ from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, Kind
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import apps, core, meta
 from tests.memory_store import MemoryStore
+from tests.virtual_loop import UnsteadyClock
 from tests.waiting import until
 
 
@@ -40,7 +41,7 @@ class World:
     """One cluster. is_broken: whether a pod never becomes ready. dead: nodes that run nothing."""
 
     def __init__(self, settings: ControllerSettings, bundled_definitions=()) -> None:
-        self.clock = SystemClock()
+        self.clock = UnsteadyClock(SystemClock())
         self.store = MemoryStore()
         self.objects = ObjectStore(self.store, clock=self.clock, bundled_definitions=bundled_definitions)
         self.informers = Informers(self.objects)

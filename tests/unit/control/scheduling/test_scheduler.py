@@ -24,6 +24,7 @@ from tests.memory_store import MemoryStore
 from tests.scrapes import Scrape
 from tests.unit.control.scheduling.making import HOST, apart, labelled, near, spread
 from tests.unit.objects.traffic import making
+from tests.virtual_loop import UnsteadyClock
 from tests.waiting import until
 
 
@@ -31,7 +32,7 @@ from tests.waiting import until
 async def scheduling(
     store: MemoryStore | None = None, clock: Clock | None = None
 ) -> AsyncIterator[tuple[ObjectStore, Scheduler]]:
-    clock = clock or SystemClock()
+    clock = clock or UnsteadyClock(SystemClock())
     objects = ObjectStore(store or MemoryStore(), clock=clock)
     await objects.ensure_namespaces()
     informers = Informers(objects)

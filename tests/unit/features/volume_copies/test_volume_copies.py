@@ -35,6 +35,7 @@ from tests.conformance import claims
 from tests.conformance.place import message
 from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents
+from tests.virtual_loop import UnsteadyClock
 
 NODES = ("n1", "n2", "n3")
 # Longer than a failover takes.
@@ -45,7 +46,7 @@ class Site:
     """Three nodes with one core each. Volumes begin on n1."""
 
     def __init__(self):
-        self.clock, self.notes, self.leader = SystemClock(), RecordedEvents(), None
+        self.clock, self.notes, self.leader = UnsteadyClock(SystemClock()), RecordedEvents(), None
         self.objects = ObjectStore(MemoryStore(), clock=self.clock)
         self.disks = defaultdict(dict)
         # What fails, by node or by volume, and how long a copy takes.

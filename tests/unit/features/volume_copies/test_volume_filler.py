@@ -24,6 +24,7 @@ from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.features.volume_copies.test_snapshot_plans import own_volume, snapshot_volume
+from tests.virtual_loop import UnsteadyClock
 
 COPY_SECONDS = 60
 
@@ -32,7 +33,7 @@ class Site:
     """The volume pvc-1 and an unfilled snapshot volume, both on node n1."""
 
     def __init__(self):
-        self.clock = SystemClock()
+        self.clock = UnsteadyClock(SystemClock())
         self.objects = ObjectStore(MemoryStore(), clock=self.clock)
         self.liveness = Liveness()
         self.locks = CommandLocks(self.obey)

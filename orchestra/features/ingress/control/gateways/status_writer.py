@@ -271,7 +271,7 @@ class GatewayStatusReconciler:
         # No watch event shows that a certificate has expired, so a timer is needed.
         certificate_change_at = next_certificate_change(plan, now_ns // NS_PER_SECOND)
         if certificate_change_at is not None:
-            delays_ns.append(certificate_change_at * NS_PER_SECOND - now_ns)
+            delays_ns.append(certificate_change_at * NS_PER_SECOND - self._objects.clock.wall_ns())
         return ReconcileResult(requeue_after_ns=min(delays_ns, default=None), cooldown_ns=_COOLDOWN_NS)
 
     def _is_orphaned(self, key: ResourceRef, obj: custom.CustomObject) -> bool:

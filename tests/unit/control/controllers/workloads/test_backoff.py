@@ -1,4 +1,4 @@
-"""Which ends of pods count for the back-off of their workload."""
+"""Which ends of pods count for the back-off of their workload, and when the back-off ends."""
 
 import asyncio
 
@@ -7,7 +7,9 @@ import pytest
 from orchestra.base.errors import DeadlineExceeded, Forbidden
 from orchestra.control.controllers.plans.pods import pod_from_template
 from orchestra.control.controllers.workloads.plans.backoff import NO_BACKOFF
+from orchestra.objects.kinds import POD
 from orchestra.pb import core
+from tests.unit.control.controllers.cluster import World, deployment
 from tests.unit.control.controllers.workloads.parts import Parts
 
 
@@ -64,3 +66,28 @@ async def test_an_end_after_a_refused_deletion_counts(parts: Parts, pod: core.Po
         raise Forbidden("refused")
     await parts.delete(pod)
     assert parts.backoff.state_of(parts.owner).immediate_replacements == 1
+
+
+async def test_none_of_200_deployments_waits_a_second_beyond_its_backoff(world: World) -> None:
+    now = asyncio.get_running_loop().time
+    created: dict[str, asyncio.Queue[str]] = {f"web{at}": asyncio.Queue() for at in range(200)}
+
+    def pod_changed(old: core.Pod | None, new: core.Pod) -> None:
+        if old is None:
+            created[new.metadata.labels["app"]].put_nowait(new.metadata.name)
+
+    async def delete_five_times(name: str, start_seconds: float) -> list[float]:
+        await asyncio.sleep(start_seconds)
+        await world.objects.create(deployment(name, 1))
+        pod = await created[name].get()
+        beyond = []
+        for backoff_seconds in (0, 0, 0, 1, 2):
+            began = now()
+            await world.objects.delete(POD, "default", pod)
+            pod = await created[name].get()
+            beyond.append(now() - began - backoff_seconds)
+        return beyond
+
+    world.pods.subscribe(pod_changed)
+    waits = await asyncio.gather(*(delete_five_times(name, at * 0.013) for at, name in enumerate(created)))
+    assert [each for each in waits if min(each) < -0.01 or max(each) > 1] == []

@@ -37,6 +37,7 @@ from tests.unit.control.scheduling.devices.making import (
 )
 from tests.unit.control.scheduling.making import HOST
 from tests.unit.control.scheduling.test_scheduler import add_node
+from tests.virtual_loop import UnsteadyClock
 
 
 class Cluster:
@@ -44,7 +45,7 @@ class Cluster:
 
     def __init__(self, store: MemoryStore) -> None:
         self.store = store
-        self.objects = ObjectStore(store, clock=SystemClock())
+        self.objects = ObjectStore(store, clock=UnsteadyClock(SystemClock()))
         self.events = RecordedEvents()
 
     @asynccontextmanager

@@ -116,6 +116,19 @@ async def test_an_allocation_whose_binding_fails_is_given_up_and_made_again(
     assert await cluster.nodes() == ["a"]
 
 
+async def test_no_timeout_of_binding_conditions_passes_unnoticed(cluster: Cluster) -> None:
+    names = [f"p{at}" for at in range(4)]
+    await cluster.create(slice_of("a", *(device(name, CONDITIONS) for name in names)))
+    for name in names:
+        await cluster.create(claim(name), pod_using(name, name))
+        await asyncio.sleep(1)
+    for _ in range(5):
+        await asyncio.sleep(BINDING_TIMEOUT_SECONDS + 10)
+        now_seconds = cluster.objects.clock.wall_ns() // 10**9
+        for each in await cluster.claims():
+            assert now_seconds - each.status.allocation.allocationTimestamp.seconds < 60
+
+
 def container(name: str, count: int, resource: str = GPU, **fields) -> dict:
     limits = {resource: {"string": str(count)}}
     return {"name": name, "command": ["true"], "resources": {"limits": limits, "requests": limits}, **fields}

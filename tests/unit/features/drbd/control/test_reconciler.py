@@ -37,6 +37,7 @@ from tests.conformance.place import message
 from tests.memory_store import MemoryStore
 from tests.unit.apiserver.admission.test_policies import enforce, policy, rule
 from tests.unit.control.controllers.cluster import RecordedEvents
+from tests.virtual_loop import UnsteadyClock
 
 NODES = ("n1", "n2", "n3")
 REDUNDANT = Mirror(state=IN_SYNC, peer="n2", is_formatted=True)
@@ -46,7 +47,7 @@ class Cluster:
     """Three nodes. Volumes begin on n1."""
 
     def __init__(self):
-        self.clock = SystemClock()
+        self.clock = UnsteadyClock(SystemClock())
         self.objects = ObjectStore(MemoryStore(), clock=self.clock)
         self.liveness = Liveness()
 

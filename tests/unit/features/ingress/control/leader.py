@@ -22,6 +22,7 @@ from orchestra.pb import core, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.memory_store import MemoryStore
 from tests.unit.master.test_control_plane import Election
+from tests.virtual_loop import UnsteadyClock
 from tests.waiting import until
 
 
@@ -185,11 +186,11 @@ class Leader:
 
     def __init__(self, acme=None):
         self.store = MemoryStore()
-        self.objects = ObjectStore(self.store, clock=SystemClock(), rng=random.Random(1))
+        self.objects = ObjectStore(self.store, clock=UnsteadyClock(SystemClock()), rng=random.Random(1))
         self.election, self.hub, self.agents = Election(self.store), None, []
         settings = ControllerSettings(default_objects=True)
         self.runner = LeaderRunner(
-            self.election, self.objects, self, "m1", SystemClock(), settings, acme=acme
+            self.election, self.objects, self, "m1", self.objects.clock, settings, acme=acme
         )
 
     def serve_agents(self, hub):
