@@ -242,3 +242,15 @@ def test_an_interrupted_run_leaves_no_process_and_no_namespace(project, number):
         run.communicate()
     until_blocking(lambda: is_unlocked(project))
     assert not Path("/run/netns/left").exists()
+
+
+@needs_namespaces
+def test_durations_have_the_cpu_time_of_each_file_with_its_daemons(project):
+    spin = "import os, time\\nwhile time.process_time() < 0.6: pass\\nos.closerange(1, 3); time.sleep(600)"
+    daemon = f"subprocess.run(['setsid', '--fork', sys.executable, '-c', '{spin}'], capture_output=True)"
+    project.write("tests/integration/test_busy.py", f"import subprocess, sys\ndef test_it(): {daemon}\n")
+    project.write("tests/integration/test_idle.py", "import time\ndef test_it(): time.sleep(0.5)\n")
+    _, said = project.run("--durations=0")
+    busy, idle = map(str.split, said.partition("CPU seconds in all")[2].splitlines()[1:3])
+    assert (busy[2], idle[2]) == ("tests/integration/test_busy.py", "tests/integration/test_idle.py")
+    assert float(idle[0]) < 0.5 <= min(float(busy[0]), float(idle[1]))

@@ -14,7 +14,7 @@ import pytest
 
 from scripts.harness.own_network import own_network
 from tests.needs import require
-from tests.runner import enclosure, workers
+from tests.runner import costs, enclosure, workers
 from tests.runner.batches import batches_of, in_first_tier, queue_order
 from tests.runner.installing import Installer, marked_programs, reason_of
 from tests.runner.workers import Reports, file_of
@@ -69,6 +69,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     require(*marked_programs(item))
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    if config.option.durations is not None:
+        costs.print_costs(terminalreporter, config.option.durations)
 
 
 def _has_failed(reports: Reports) -> bool:

@@ -15,7 +15,7 @@ from multiprocessing.connection import Connection, Pipe, wait
 
 import pytest
 
-from tests.runner import enclosure
+from tests.runner import costs, enclosure
 from tests.runner.batches import in_first_tier
 from tests.runner.pacing import LOOK_SECONDS, IdleMeter, Turn, next_turn
 
@@ -35,8 +35,11 @@ def file_of(item: pytest.Item) -> str:
 class _Sender:
     """A plugin of the worker's process, which sends the reports of each test to the parent."""
 
-    def __init__(self, config: pytest.Config, pipe: Connection) -> None:
-        self._config, self._pipe = config, pipe
+    def __init__(self, items: list[pytest.Item], pipe: Connection, root_pid: int) -> None:
+        self._config, self._pipe = items[0].config, pipe
+        self._last_tests = set({file_of(item): item.nodeid for item in items}.values())
+        self._root_pid = root_pid
+        self._cpu_seconds = 0.0
         self._reports: list[dict] = []
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -44,12 +47,15 @@ class _Sender:
             self._config.hook.pytest_report_to_serializable(config=self._config, report=report)
         )
 
-    def pytest_runtest_logfinish(self) -> None:
+    def pytest_runtest_logfinish(self, nodeid: str) -> None:
+        if self._config.option.durations is not None and nodeid in self._last_tests:
+            before, self._cpu_seconds = self._cpu_seconds, costs.cpu_seconds_of_tree(self._root_pid)
+            self._reports[-1][costs.CPU_SECONDS] = self._cpu_seconds - before
         self._pipe.send(self._reports)
         self._reports = []
 
 
-def _work(items: list[pytest.Item], pipe: Connection) -> None:
+def _work(items: list[pytest.Item], pipe: Connection, has_namespaces: bool) -> None:
     """Runs tests in the worker's process. The parent prints their results."""
     config, session = items[0].config, items[0].session
     plugins = config.pluginmanager
@@ -63,7 +69,8 @@ def _work(items: list[pytest.Item], pipe: Connection) -> None:
         silent = pytest.TerminalReporter(config, nowhere)
         silent.pytest_sessionstart(session)
         plugins.register(silent, "terminalreporter")
-        plugins.register(_Sender(config, pipe))
+        # In a PID namespace, its first process inherits the daemons.
+        plugins.register(_Sender(items, pipe, root_pid=1 if has_namespaces else os.getpid()))
         try:
             for item, following in zip(items, [*items[1:], None], strict=True):
                 item.ihook.pytest_runtest_protocol(item=item, nextitem=following)
@@ -81,7 +88,7 @@ class _Worker:
         online = items[0].get_closest_marker("online") is not None
         namespaces = not online and not in_first_tier(file_of(items[0])) and enclosure.has_namespaces()
         with far_end:
-            self.pid = enclosure.start(lambda: _work(items, far_end), namespaces=namespaces)
+            self.pid = enclosure.start(lambda: _work(items, far_end, namespaces), namespaces=namespaces)
 
     def receive(self) -> tuple[pytest.Item, Reports] | None:
         """Reads the reports of the next test. Returns None if the process has ended instead."""
