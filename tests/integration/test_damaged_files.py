@@ -78,7 +78,13 @@ async def test_each_file_may_be_damaged(master: Master, tmp_path: Path, damage: 
         assert SpawnerFiles(given.data_dir).node_tag() == tag
 
 
-@pytest.mark.parametrize("name", ["kept", "pods", "deleted-pods", "spawner", "layer-trial", "spawner.sock"])
+@pytest.mark.parametrize(
+    "name",
+    exhaustive_except(
+        ["kept", "pods", "spawner.sock"],
+        ["kept", "pods", "deleted-pods", "spawner", "layer-trial", "spawner.sock"],
+    ),
+)
 async def test_something_else_may_be_in_the_place_of_a_directory(
     master: Master, tmp_path: Path, name: str
 ) -> None:

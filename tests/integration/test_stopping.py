@@ -14,6 +14,7 @@ from orchestra_agent.runtime.local import LocalRuntime
 from tests.integration.api_master import Master, serving
 from tests.integration.machine import Machine, comm
 from tests.integration.test_agent import ISOLATIONS, deleted, pod, running, settings
+from tests.variants import exhaustive_except
 from tests.waiting import until
 
 
@@ -135,7 +136,7 @@ def _wrapper(name: str, place: Path) -> core.Pod:
     return wanted
 
 
-@pytest.mark.parametrize("isolation", ISOLATIONS)
+@pytest.mark.parametrize("isolation", exhaustive_except(ISOLATIONS[-1:], ISOLATIONS))
 @pytest.mark.parametrize("way", ["deletion", "hook", "liveness"])
 async def test_a_server_started_by_a_shell_has_its_grace_period(
     master: Master, tmp_path: Path, isolation: str, way: str

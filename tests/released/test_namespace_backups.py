@@ -7,10 +7,13 @@ import pytest
 from tests.integration.access.secure_master import secure_master
 from tests.released.stored import kinds, lost, objects, released_objects
 from tests.released.versions import VERSIONS
+from tests.variants import exhaustive_except
 from tests.waiting import until
 
 
-@pytest.mark.parametrize("release", VERSIONS[VERSIONS.index("0.5.0") :], indirect=True)
+@pytest.mark.parametrize(
+    "release", exhaustive_except(["0.5.0", VERSIONS[-1]], VERSIONS[VERSIONS.index("0.5.0") :]), indirect=True
+)
 async def test_a_namespace_returns_with_its_history(release: Path, tmp_path: Path) -> None:
     compared = ("ConfigMap", "CronJob", "Deployment", "HTTPRoute", "Ingress", "StatefulSet", "Widget")
     before = {

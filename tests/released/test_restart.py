@@ -232,6 +232,7 @@ async def close_under_load(site: Site) -> None:
     assert after == ({name: before[0][name] for name in after[0]}, before[1])
 
 
+@pytest.mark.parametrize("release", exhaustive_except([VERSIONS[0], VERSIONS[-1]], VERSIONS), indirect=True)
 async def test_a_backup_begins_a_new_cluster(release: Path, tmp_path: Path) -> None:
     await restore_and_check(release, tmp_path, str(release / "backup.snapshot"))
 

@@ -128,7 +128,12 @@ async def test_the_python_client_in_a_pod(admin):
 
 
 @pytest.mark.parametrize(
-    ("build", "watch_list"), [("elector", "false"), ("elector", "true"), ("current-elector", "true")]
+    ("build", "watch_list"),
+    [
+        ("elector", "false"),
+        pytest.param("elector", "true", marks=pytest.mark.exhaustive),
+        ("current-elector", "true"),
+    ],
 )
 async def test_client_go_elects_a_leader_whose_informer_sees_each_change(admin, build, watch_list):
     space, elector = f"{build}-{watch_list}", program(build)

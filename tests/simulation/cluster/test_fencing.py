@@ -77,7 +77,7 @@ async def singles(world: World, *, fenced: bool) -> None:
     await world.converge()
 
 
-@pytest.mark.parametrize("masters", [1, 3])
+@pytest.mark.parametrize("masters", [pytest.param(1, marks=pytest.mark.exhaustive), 3])
 @pytest.mark.parametrize("seed", seeds())
 def test_a_fenced_pod_never_runs_twice(masters: int, seed: int) -> None:
     simulate(seed, lambda world: singles(world, fenced=True), masters=masters, skewed=True, settings=SETTINGS)

@@ -43,12 +43,16 @@ async def declare_dead(world):
     )
 
 
+BETWEEN_OTHERS = ("10 s without network", "60 s without network")
+
+
 @pytest.mark.parametrize(
     ("hiccup", "nodes"),
     [
-        *((name, 3) for name in HICCUPS),
+        *((name, 3) for name in HICCUPS if name not in BETWEEN_OTHERS),
+        *(pytest.param(name, 3, marks=pytest.mark.exhaustive) for name in BETWEEN_OTHERS),
         ("200 s without network", 2),
-        ("masters off", 2),
+        pytest.param("masters off", 2, marks=pytest.mark.exhaustive),
         ("masters cut off", 1),
     ],
 )
@@ -76,7 +80,7 @@ async def stays_away(world, workloads, way="both"):
     assert sorted(workloads.started) == sorted(("web", "recreate", "compose", *MOVABLE))
 
 
-@pytest.mark.parametrize("way", ["both", "down"])
+@pytest.mark.parametrize("way", ["both", pytest.param("down", marks=pytest.mark.exhaustive)])
 def test_pods_move_when_the_toleration_ends_unless_their_data_is_local(way):
     run(lambda world, workloads: stays_away(world, workloads, way))
 

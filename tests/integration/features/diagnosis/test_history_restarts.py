@@ -11,6 +11,7 @@ from orchestra.objects.kinds import CONFIG_MAP, NAMESPACE, SECRET
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from tests.integration.clusters import PATIENT, cluster_of
+from tests.variants import exhaustive_except
 from tests.waiting import until
 
 FLAGS = [PATIENT, "--history-interval=1s"]
@@ -91,7 +92,7 @@ async def test_a_damaged_file_is_discarded():
         await until(file.exists, lambda exists: not exists)
 
 
-@pytest.mark.parametrize("masters", [1, 3])
+@pytest.mark.parametrize("masters", exhaustive_except([3], [1, 3]))
 async def test_samples_survive_the_end_of_the_whole_cluster(tmp_path, masters):
     options = {"masters": masters, "master_flags": FLAGS, "keep": False}
     async with cluster_of(1, data_dir=tmp_path, **options) as (_, client):

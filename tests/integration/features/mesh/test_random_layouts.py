@@ -19,6 +19,7 @@ from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import SitesCluster
 from tests.needs import needs_sites
 from tests.seeds import seeds
+from tests.variants import exhaustive_except
 
 pytestmark = needs_sites
 
@@ -96,7 +97,7 @@ def faults(cluster: SitesCluster, layout: RandomLayout, pod_ips: dict[str, list[
     return found
 
 
-@pytest.mark.parametrize("seed", seeds(6, 8))
+@pytest.mark.parametrize("seed", exhaustive_except(seeds(6), seeds(6, 8)))
 def test_each_pair_of_pods_connects_or_doctor_says_why(seed: int, tmp_path: Path):
     layout = random_layout(seed)
     print(layout)

@@ -104,7 +104,7 @@ def test_expiry_needs_no_agent_and_a_removal_reaches_a_returning_agent(tmp_path:
     "sites",
     [
         [Lan("home", ["vm", "pi"])],
-        [PublicMachine("vm"), Lan("home", ["pi"])],
+        pytest.param([PublicMachine("vm"), Lan("home", ["pi"])], marks=pytest.mark.exhaustive),
         [CloudVm("vm"), Lan("home", ["pi"])],
     ],
     ids=["one-lan", "two-sites", "cloud"],
