@@ -362,7 +362,7 @@ class AgentParts:
         self.published_ports = OnDemand(
             partial(features.published_ports, publisher_sources, stored.taken_ports)
         )
-        self.context.free_published_ports = self.update_published_ports
+        self.context.update_published_ports = self.update_published_ports
         self.network.catalog.subscribe(self._service_changed)
         self.static_pods = StaticPodManager(
             settings.manifest_dir or settings.data_dir / "manifests",

@@ -21,6 +21,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import is_static, mirrored_hash
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
+from orchestra_agent.daemon.own_endpoints import OwnEndpoints
 from orchestra_agent.daemon.restore_grace import RestoreGracePeriod
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.pod_model.lifecycle import events
@@ -80,6 +81,10 @@ class UpdateHandler:
         # The exit status to report for a container that is gone, although its pod's status shows it running.
         self._unknown_exit = SPAWNER_LOST
         self._restore_grace = RestoreGracePeriod(network.catalog, context.volumes)
+        self._own_endpoints = OwnEndpoints(
+            context.settings.name, network.catalog, self._pods_at, self._restore_grace.set_slice
+        )
+        registry.observers.add(self._own_endpoints.pod_changed)
         # By uid: the tasks that wait for a CSI driver before they report a deleted pod without a worker.
         self._unpublishing: dict[str, asyncio.Task[None]] = {}
         # Set when the agent shuts down, so that no more pods start.
@@ -173,6 +178,12 @@ class UpdateHandler:
         """Runs the timers of `RestoreGracePeriod`, which start and stop the delayed pods. Never returns."""
         await self._restore_grace.run(self._start_assigned, self._sync_network, self._stop_unlisted)
 
+    async def follow_own_endpoints(self) -> None:
+        await self._own_endpoints.run(self._sync_network)
+
+    def _pods_at(self, address: str) -> list[core.Pod]:
+        return [each.pod_with_status() for each in self._registry if address in each.network.addresses]
+
     async def _sync_network(self) -> None:
         # During a snapshot this is not needed, because its end syncs the network anyway.
         if self._initial is None:
@@ -220,6 +231,7 @@ class UpdateHandler:
             # A `resumed` snapshot has only the Services and slices that changed since the last session, so
             # the node has to keep the Services and slices that the snapshot omits.
             if not orders.resumed:
+                self._own_endpoints.keep_only(initial.slices)
                 self._network.catalog.keep_only(
                     initial.services, initial.slices | self._restore_grace.kept_slices()
                 )
@@ -237,6 +249,9 @@ class UpdateHandler:
         if initial is not None:
             self._initial = None
             await self._finish_snapshot(initial)
+            # A restarted agent is about to replace its predecessor's rules, and the Services that it has read
+            # from the disk may have lacked some that publish ports.
+            await self._context.update_published_ports()
         # Do not sync in the middle of a snapshot, where a Service may still lack its slices.
         return await self._network.sync() if needs_network_sync and self._initial is None else None
 
@@ -269,9 +284,10 @@ class UpdateHandler:
     def _update_slice(self, endpoint_slice: discovery.EndpointSlice, removed: bool) -> None:
         key = (endpoint_slice.metadata.namespace, endpoint_slice.metadata.name)
         if removed:
+            self._own_endpoints.forget(key)
             self._restore_grace.remove_slice(key)
             return
-        self._restore_grace.set_slice(endpoint_slice)
+        self._own_endpoints.set_slice(endpoint_slice, is_in_snapshot=self._initial is not None)
         if self._initial is not None:
             self._initial.slices.add(key)
 

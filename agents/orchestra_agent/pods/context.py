@@ -122,8 +122,8 @@ class WorkerContext:
     loopback_addresses: LoopbackLookup = no_loopback_addresses
     # Writes the names of Services into the /etc/hosts of a pod that cannot reach cluster IPs.
     write_service_names: Callable[[core.Pod], Awaitable[None]] = _do_nothing
-    # Closes those published ports of Services that the node's pods need as hostPorts, or to listen on.
-    free_published_ports: Callable[[], Awaitable[None]] = _do_nothing
+    # Updates the published ports of Services. It closes those that pods need as hostPorts, or to listen on.
+    update_published_ports: Callable[[], Awaitable[None]] = _do_nothing
     # Called before each start of a container of the proxy's pod. It writes the proxy's configuration. Raises:
     # OSError.
     prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _do_nothing

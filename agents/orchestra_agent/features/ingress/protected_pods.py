@@ -11,7 +11,6 @@ by protecting an alias of it.
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
-from typing import Final
 
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
@@ -26,11 +25,8 @@ from orchestra_agent.features.ingress.haproxy.desired import (
 )
 from orchestra_agent.features.ingress.haproxy.tenancy import ADMIN_NAMESPACE
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.endpoints import is_from_selector
 from orchestra_agent.network.services.frontends import parse_ip
-
-# The label of the slices that list a selector's pods. Their controller reverts any change by a user. To save
-# space, the masters may send these slices without the label. All other slices always have it.
-_MANAGED_BY: Final = ("endpointslice.kubernetes.io/managed-by", "endpointslice-controller.k8s.io")
 
 
 def withhold_protected_pods(
@@ -137,19 +133,14 @@ def may_lead_to_other_pods(catalog: ServiceCatalog, key: ServiceKey) -> bool:
     if service is None:
         return False
     has_selector = service.spec.type != "ExternalName" and bool(service.spec.selector)
-    return not has_selector or not all(map(_is_managed, catalog.slices(key)))
-
-
-def _is_managed(slice_: discovery.EndpointSlice) -> bool:
-    label, controller = _MANAGED_BY
-    return slice_.metadata.labels.get(label, controller) == controller
+    return not has_selector or not all(map(is_from_selector, catalog.slices(key)))
 
 
 def _selected_pods(catalog: ServiceCatalog, port: ServicePort) -> Iterator[Address]:
     """Yields the address and the port of each pod that a Service selects, whether it is ready or not."""
     service = catalog.service(port[:2])
     if service is not None and service.spec.selector:
-        yield from _endpoints_in(filter(_is_managed, catalog.slices(port[:2])), service, port[2])
+        yield from _endpoints_in(filter(is_from_selector, catalog.slices(port[:2])), service, port[2])
 
 
 def listed_endpoints(catalog: ServiceCatalog, port: ServicePort) -> Iterator[Address]:

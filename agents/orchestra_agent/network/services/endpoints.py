@@ -20,6 +20,8 @@ from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
+_MANAGED_BY_LABEL = "endpointslice.kubernetes.io/managed-by"
+_SLICE_CONTROLLER = "endpointslice-controller.k8s.io"
 _HEADLESS_LABEL = "service.kubernetes.io/headless"
 # The nodes ignore a Service with one of these labels, so that another proxy can serve it.
 _UNPROXIED_LABELS = ("service.kubernetes.io/service-proxy-name", _HEADLESS_LABEL)
@@ -73,6 +75,14 @@ class ProxyRoute:
 def is_served_by_other_proxy(service: core.Service) -> bool:
     """Whether a label exempts a Service from forwarding by the nodes. DNS still resolves its name."""
     return any(label in service.metadata.labels for label in _UNPROXIED_LABELS)
+
+
+def is_from_selector(slice_: discovery.EndpointSlice) -> bool:
+    """Whether a slice lists the pods of a selector. Its controller reverts any change by a user.
+
+    To save space, the masters may send these slices without the label. All other slices always have it.
+    """
+    return slice_.metadata.labels.get(_MANAGED_BY_LABEL, _SLICE_CONTROLLER) == _SLICE_CONTROLLER
 
 
 def proxied_slices(

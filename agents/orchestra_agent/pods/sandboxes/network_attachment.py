@@ -302,7 +302,7 @@ class NetworkAttachment:
         self._state.in_host_namespace = self._can_join_host_namespace
         try:
             if self.shares_network or published_ports(self._pod):
-                await context.free_published_ports()
+                await context.update_published_ports()
             if layout is None or not self.can_have_own_namespace:
                 self._state.addresses = ()
                 containers = _containers_for_node_ports(self._pod)
