@@ -15,6 +15,7 @@ from orchestra.client import Client, Credentials
 from orchestra.hosts.local.addresses import MASTERS_MAX
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing.errors import ClusterError, FaultError, NeedsRoot
+from orchestra.testing.faults import Variant
 from orchestra.testing.handles import AsyncFault, Fault, FaultMethods, Probe
 from orchestra.testing.loop_thread import LoopThread
 from orchestra.testing.machines.machine import Machine
@@ -258,9 +259,9 @@ class Cluster(BaseCluster, FaultMethods[Fault]):
             self._client = SyncClient(self.server, credentials=self.credentials)
         return self._client
 
-    def _inject(self, spec: FaultSpec, graceful: bool = False) -> Fault:
+    def _inject(self, spec: FaultSpec, variant: Variant = Variant.PLAIN) -> Fault:
         __tracebackhide__ = True
-        return Fault(*self._started(), spec, graceful)
+        return Fault(*self._started(), spec, variant)
 
     run = _blocking(Operations.run)
     run_on = _blocking(Operations.run_on)
@@ -343,8 +344,8 @@ class AsyncCluster(BaseCluster, FaultMethods[AsyncFault]):
             self._client = (client, loop.create_task(_close_when_cancelled(client)))
         return self._client[0]
 
-    def _inject(self, spec: FaultSpec, graceful: bool = False) -> AsyncFault:
-        fault = AsyncFault(*self._started(), spec, graceful)
+    def _inject(self, spec: FaultSpec, variant: Variant = Variant.PLAIN) -> AsyncFault:
+        fault = AsyncFault(*self._started(), spec, variant)
         self._faults = (*(each for each in self._faults if not each.was_awaited), fault)
         return fault
 

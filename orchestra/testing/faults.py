@@ -10,6 +10,7 @@ import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from ipaddress import ip_network
 from typing import TYPE_CHECKING, Final
 
@@ -33,21 +34,35 @@ _PACKETS_PER_ROUND: Final = 50
 _DRAIN_SECONDS: Final = 0.3
 
 
+class Variant(Enum):
+    """The forms of a fault that only a test cluster has, and a FaultSpec cannot express."""
+
+    PLAIN = auto()
+    # A kill with SIGTERM.
+    GRACEFUL = auto()
+    # A freeze that spares the node's pods.
+    AGENT_ONLY = auto()
+
+
 @dataclass(eq=False)
 class ActiveFault:
     spec: FaultSpec
     machine: Machine
-    # Whether a kill uses SIGTERM.
-    graceful: bool = False
+    variant: Variant = Variant.PLAIN
     # The rules of a packet fault, while its machine is on.
     rules: "PacketFault | None" = None
+
+    def __str__(self) -> str:
+        if self.variant is Variant.AGENT_ONLY:
+            return f"freeze of the agent on node {self.machine.name}"
+        return describe(self.spec)
 
     @property
     def silences_node(self) -> bool:
         """Whether the masters will take the machine for lost."""
         if self.spec.kind == FaultSpec.PARTITION:
             return not self.spec.peers
-        return self.spec.kind in (FaultSpec.POWER_OFF, FaultSpec.FREEZE)
+        return self.spec.kind in (FaultSpec.POWER_OFF, FaultSpec.FREEZE) and self.variant is Variant.PLAIN
 
 
 class Faults:
@@ -101,7 +116,7 @@ class Faults:
         return self._daemons.machines[name]
 
     async def inject(
-        self, spec: FaultSpec, in_flight: Callable[[str], Sequence[asyncio.Task[object]]], graceful: bool
+        self, spec: FaultSpec, in_flight: Callable[[str], Sequence[asyncio.Task[object]]], variant: Variant
     ) -> ActiveFault:
         """Returns once the fault has taken effect. Raises: ValueError, NeedsRoot, FaultError.
 
@@ -111,7 +126,7 @@ class Faults:
             validate(spec)
         except BadRequest as error:
             raise ValueError(str(error)) from None
-        fault = ActiveFault(spec, self.machine(spec.node or spec.master), graceful)
+        fault = ActiveFault(spec, self.machine(spec.node or spec.master), variant)
         for peer in spec.peers:
             self.machine(peer)
         if spec.kind in NETWORK_KINDS and self._switch is None:
@@ -138,19 +153,21 @@ class Faults:
         why = ""
         if not machine.is_on:
             why = f"{machine.name} is powered off"
-        elif fault.spec.kind == FaultSpec.KILL and not machine.pid:
+        elif (fault.spec.kind == FaultSpec.KILL or fault.variant is Variant.AGENT_ONLY) and not machine.pid:
             why = f"its process does not run; the log ends with: {machine.daemon.log_tail()}"
-        elif fault.graceful and self.of(machine.name, FaultSpec.FREEZE):
+        elif fault.variant is Variant.GRACEFUL and self.of(machine.name, FaultSpec.FREEZE):
             why = "a frozen process does not handle SIGTERM"
         if why:
             raise FaultError(f"the {describe(fault.spec)} would have no effect: {why}")
 
     async def _apply(self, fault: ActiveFault) -> None:
         match fault.spec.kind:
-            case FaultSpec.KILL if fault.graceful:
+            case FaultSpec.KILL if fault.variant is Variant.GRACEFUL:
                 await fault.machine.terminate_daemon()
             case FaultSpec.KILL:
                 await fault.machine.kill_daemon()
+            case FaultSpec.FREEZE if fault.variant is Variant.AGENT_ONLY:
+                await fault.machine.freeze_daemon()
             case FaultSpec.FREEZE:
                 await fault.machine.freeze()
             case FaultSpec.POWER_OFF:
@@ -229,10 +246,11 @@ class Faults:
             await machine.power_on()
             for other in self.of(machine.name, *NETWORK_KINDS):
                 await in_thread(self._add_rules, other)
-        if self.of(machine.name, FaultSpec.FREEZE):
+        freezes = self.of(machine.name, FaultSpec.FREEZE)
+        if fault.spec.kind == FaultSpec.FREEZE and not any(each.silences_node for each in freezes):
+            await machine.thaw(except_daemon=bool(freezes))
+        if freezes:
             return
-        if fault.spec.kind == FaultSpec.FREEZE:
-            await machine.thaw()
         if (
             fault.spec.kind not in NETWORK_KINDS
             and not machine.pid

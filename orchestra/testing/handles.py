@@ -8,7 +8,7 @@ from orchestra.features.chaos.model.specs import describe
 from orchestra.objects.probe_traffic import Traffic
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing.errors import ClusterError
-from orchestra.testing.faults import ActiveFault
+from orchestra.testing.faults import ActiveFault, Variant
 from orchestra.testing.loop_thread import LoopThread
 from orchestra.testing.probes import RunningProbe
 from orchestra.testing.running import RunningCluster
@@ -21,11 +21,11 @@ _DIRECTIONS = {"both": FaultSpec.BOTH, "in": FaultSpec.IN, "out": FaultSpec.OUT}
 class Fault:
     """A fault that has taken effect. The end of a `with` block undoes it."""
 
-    def __init__(self, loop: LoopThread, cluster: RunningCluster, spec: FaultSpec, graceful: bool) -> None:
+    def __init__(self, loop: LoopThread, cluster: RunningCluster, spec: FaultSpec, variant: Variant) -> None:
         __tracebackhide__ = True
         self._loop = loop
         self._cluster = cluster
-        self._fault = loop.block_on(cluster.inject(spec, graceful))
+        self._fault = loop.block_on(cluster.inject(spec, variant))
         # The name of the node or the master.
         self.machine = self._fault.machine.name
 
@@ -53,11 +53,11 @@ class Fault:
 class AsyncFault:
     """A fault that takes effect with `await` or `async with`. The end of the block undoes it."""
 
-    def __init__(self, loop: LoopThread, cluster: RunningCluster, spec: FaultSpec, graceful: bool) -> None:
+    def __init__(self, loop: LoopThread, cluster: RunningCluster, spec: FaultSpec, variant: Variant) -> None:
         self._loop = loop
         self._cluster = cluster
         self._spec = spec
-        self._graceful = graceful
+        self._variant = variant
         self._fault: ActiveFault | None = None
         # The name of the node or the master, once the fault has taken effect.
         self.machine = ""
@@ -70,7 +70,7 @@ class AsyncFault:
         __tracebackhide__ = True
         self.was_awaited = True
         if self._fault is None:
-            self._fault = await self._loop.wait_for(self._cluster.inject(self._spec, self._graceful))
+            self._fault = await self._loop.wait_for(self._cluster.inject(self._spec, self._variant))
             self.machine = self._fault.machine.name
         return self
 
@@ -97,14 +97,14 @@ class FaultMethods(Generic[F]):
     cluster that is not isolated. Their `peers` are machines, and by default all others and the test itself.
     """
 
-    def _inject(self, spec: FaultSpec, graceful: bool = False) -> F:
+    def _inject(self, spec: FaultSpec, variant: Variant = Variant.PLAIN) -> F:
         raise NotImplementedError
 
     def _is_master(self, machine: str) -> bool:
         raise NotImplementedError
 
     def _on(
-        self, machine: str, spec: FaultSpec, peers: str | Sequence[str] = (), graceful: bool = False
+        self, machine: str, spec: FaultSpec, peers: str | Sequence[str] = (), variant: Variant = Variant.PLAIN
     ) -> F:
         __tracebackhide__ = True
         if self._is_master(machine):
@@ -112,7 +112,7 @@ class FaultMethods(Generic[F]):
         else:
             spec.node = machine
         spec.peers.extend([peers] if isinstance(peers, str) else peers)
-        return self._inject(spec, graceful)
+        return self._inject(spec, variant)
 
     def kill(self, machine: str) -> F:
         """Kills a node's agent or a master with SIGKILL. Pods keep running. The undo starts it again."""
@@ -122,7 +122,7 @@ class FaultMethods(Generic[F]):
     def terminate(self, machine: str) -> F:
         """Like `kill`, but with SIGTERM, as in an orderly shutdown. Returns when the process has ended."""
         __tracebackhide__ = True
-        return self._on(machine, FaultSpec(kind=FaultSpec.KILL), graceful=True)
+        return self._on(machine, FaultSpec(kind=FaultSpec.KILL), variant=Variant.GRACEFUL)
 
     def kill_leader(self) -> F:
         """Kills the leading master with SIGKILL."""
@@ -134,10 +134,16 @@ class FaultMethods(Generic[F]):
         __tracebackhide__ = True
         return self._on(machine, FaultSpec(kind=FaultSpec.POWER_OFF))
 
-    def freeze(self, machine: str) -> F:
-        """Stops all processes of a machine with SIGSTOP. Their connections stay open."""
+    def freeze(self, machine: str, *, agent_only: bool = False) -> F:
+        """Stops all processes of a machine with SIGSTOP. Their connections stay open.
+
+        agent_only: stops only a node's agent. Its pods keep running.
+        """
         __tracebackhide__ = True
-        return self._on(machine, FaultSpec(kind=FaultSpec.FREEZE))
+        if agent_only and self._is_master(machine):
+            raise ValueError(f"{machine} is a master, and has no agent")
+        variant = Variant.AGENT_ONLY if agent_only else Variant.PLAIN
+        return self._on(machine, FaultSpec(kind=FaultSpec.FREEZE), variant=variant)
 
     def partition(
         self,

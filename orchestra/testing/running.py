@@ -18,7 +18,6 @@ from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.client import Client, Credentials
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.features.chaos.model.specs import describe
 from orchestra.hosts.local.addresses import MASTERS_MAX
 from orchestra.images.cache.registry_settings import registries_file
 from orchestra.objects.kinds import NODE, POD
@@ -30,7 +29,7 @@ from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing import access, services
 from orchestra.testing.cleaner import FOLDER_PREFIX, FOLDER_VARIABLE, Cleaner, Settings
 from orchestra.testing.errors import ClusterError, FaultError
-from orchestra.testing.faults import ActiveFault, Faults
+from orchestra.testing.faults import ActiveFault, Faults, Variant
 from orchestra.testing.machines import switch
 from orchestra.testing.machines.daemons import Daemons
 from orchestra.testing.machines.machine import Machine
@@ -252,16 +251,16 @@ class RunningCluster:
             task.cancel()
         self._note(f"{name} is discarded")
 
-    async def inject(self, spec: FaultSpec, graceful: bool) -> ActiveFault:
+    async def inject(self, spec: FaultSpec, variant: Variant) -> ActiveFault:
         if spec.leader:
             spec.master = await self.leader()
-        fault = await self.faults.inject(spec, self._in_flight, graceful)
+        fault = await self.faults.inject(spec, self._in_flight, variant)
         self.had_faults = True
         for name in self._unusable_machines():
             # They would hang.
             for task in self._relays.connections_through(name):
                 task.cancel()
-        self._note(describe(spec))
+        self._note(str(fault))
         return fault
 
     def _in_flight(self, machine: str) -> list[asyncio.Task[object]]:
@@ -273,7 +272,7 @@ class RunningCluster:
         """Ends faults. Raises: FaultError if `wait` is set, and the machines do not come back."""
         ended = [fault for fault in faults if await self.faults.undo(fault)]
         for fault in ended:
-            self._note(f"end of the {describe(fault.spec)}")
+            self._note(f"end of the {fault}")
         # While another fault lasts, the machine may be unable to come back, or nobody may be able to tell.
         is_blocked = any(each.spec.master or each.spec.peers for each in self.faults.active)
         names = sorted({each.machine.name for each in ended if not self.faults.of(each.machine.name)})

@@ -454,6 +454,42 @@ async def test_shutdown_does_not_wait_for_the_death_notice(tmp_path: Path) -> No
     server.close()
 
 
+async def test_a_frozen_agent_gets_a_death_notice_and_blocks_no_output(tmp_path: Path) -> None:
+    calls: list[str] = []
+
+    async def silent(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        calls.append("begins")
+        await reader.read()
+        calls.append("ends")
+        writer.close()
+
+    server = await asyncio.start_server(silent, "127.0.0.1", 0)
+    runtime = await LocalRuntime.open(tmp_path, "host")
+    await runtime.recover()
+    machine = Machine(runtime, tmp_path)
+    try:
+        await machine.pod("p")
+        go, done = tmp_path / "go", tmp_path / "done"
+        script = (
+            f"until [ -e {go} ]; do sleep 0.02; done; head -c 4000000 /dev/zero; : >{done}; exec sleep 1000"
+        )
+        await machine.start("p", ["sh", "-c", script])
+        unread = await runtime.subscribe("p/main/1", closes_stdin=False)
+        assert unread is not None
+        await runtime.set_death_notice("127.0.0.1", server.sockets[0].getsockname()[1], b"x", 600.0)
+        runtime.pulse(has_session=True)
+        go.touch()
+        await until(lambda: calls and done.exists())
+        os.close(unread.pipe)
+        # An agent that is steady again ends the call.
+        for _ in range(4):
+            runtime.pulse(has_session=True)
+        await until(lambda: calls[:2] == ["begins", "ends"])
+    finally:
+        await machine.close()
+        server.close()
+
+
 async def test_an_agent_that_connects_to_a_dying_spawner_starts_another(tmp_path: Path) -> None:
     first = await LocalRuntime.open(tmp_path, "host")
     await first.close(stop=False)

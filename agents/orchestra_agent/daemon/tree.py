@@ -77,6 +77,7 @@ async def start_tree(
     start("exits", partial(reactions.pass_on_exits, parts), restart=False)
     start("lease", parts.lease.run, vital=True)
     start("death-notice", death_notice.run)
+    start("pulse", death_notice.send_pulses)
     start("name", partial(reactions.stop_if_displaced, parts), vital=True)
 
     # Without the static pods, the agent would remove their mirror pods when the master sends them.
@@ -98,6 +99,7 @@ async def start_tree(
     start("first-mirror", partial(_wait_for_first_drbd_volume, parts))
     start("mirror-support", parts.drbd_support.run)
     start("restore-grace", parts.updates.run)
+    start("own-endpoints", parts.updates.follow_own_endpoints)
     start("scale-to-zero", parts.waker)
     start("traffic-probes", parts.traffic_probes)
     start("loads", parts.loads)

@@ -99,6 +99,8 @@ class SpawnerClient:
     if TYPE_CHECKING:
 
         @overload
+        async def call(self, op: Literal["hold_connection"]) -> replies.Reply: ...
+        @overload
         async def call(self, op: Literal["version"], timeout_s: float = ...) -> replies.VersionReply: ...
         @overload
         async def call(
@@ -248,6 +250,8 @@ class SpawnerClient:
 
         @overload
         def post(self, op: Literal["kill"], **fields: Unpack[requests.ContainerRequest]) -> None: ...
+        @overload
+        def post(self, op: Literal["pulse"], **fields: Unpack[requests.PulseRequest]) -> None: ...
         @overload
         def post(self, op: Literal["remember"], **fields: Unpack[requests.RememberRequest]) -> None: ...
 

@@ -12,7 +12,7 @@ of the last release.
 """
 
 import math
-from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
@@ -585,6 +585,17 @@ class Runtime(Protocol):
 
     async def set_long_lease(self, state: LongLeaseState) -> None:
         """Replaces the long lease."""
+        ...
+
+    async def hold_connection(self, fileno: Callable[[], int]) -> None:
+        """Makes the agent's connection to a master outlive the agent, until the death notice has arrived.
+
+        `fileno` returns its descriptor, or -1 if it has ended meanwhile.
+        """
+        ...
+
+    def pulse(self, *, has_session: bool) -> None:
+        """Shows that the agent runs. If no pulse follows one with `has_session`, the death notice is sent."""
         ...
 
     async def set_death_notice(

@@ -494,6 +494,14 @@ class LocalRuntime:
     async def set_long_lease(self, state: LongLeaseState) -> None:
         await self._client.call("long_lease", lease=cast("requests.LongLease", state._asdict()))
 
+    async def hold_connection(self, fileno: Callable[[], int]) -> None:
+        with socket.socket(fileno=(await self._client.call("hold_connection"))["given"][0]) as holder:
+            if (fd := fileno()) >= 0:
+                socket.send_fds(holder, [b"\0"], [fd])
+
+    def pulse(self, *, has_session: bool) -> None:
+        self._client.post("pulse", has_session=has_session)
+
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
     ) -> None:

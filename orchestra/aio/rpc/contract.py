@@ -279,6 +279,10 @@ class Channel(Protocol):
         """Changes the keep-alive, also for an open connection. The grpcio engine ignores this."""
         ...
 
+    def fileno(self) -> int:
+        """Returns the descriptor of the open connection's socket. It is -1 without one, and with grpcio."""
+        ...
+
     @property
     def is_connected(self) -> bool:
         """Whether a connection is open."""

@@ -137,9 +137,14 @@ class Machine:
             await _signal_until(running, signal.SIGSTOP, b"TtZD")
             stopped.update(running)
 
-    async def thaw(self) -> None:
+    async def freeze_daemon(self) -> None:
+        await _signal_until([self.pid], signal.SIGSTOP, b"TtZD")
+
+    async def thaw(self, *, except_daemon: bool = False) -> None:
         # Children first, so that no parent sees a stopped child.
         for pid in reversed(await asyncio.to_thread(self.pids)):
+            if except_daemon and pid == self.pid:
+                continue
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGCONT)
 

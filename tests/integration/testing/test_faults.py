@@ -11,7 +11,9 @@ from pathlib import Path
 import pytest
 
 from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.testing import Cluster, ClusterError, CommandError, FaultError
+from orchestra_agent.daemon.shutdown import RESTART_SECONDS
 from tests.needs import needs_pod_network
 from tests.waiting import until_blocking
 
@@ -59,6 +61,11 @@ def pod_on(cluster, node):
     return pod
 
 
+def ready_reason(cluster, node):
+    conditions = cluster.client.get(NODE, "", node).status.conditions
+    return next(each.reason for each in conditions if each.type == "Ready")
+
+
 def connect(cluster, source, address, seconds=30):
     with cluster.machine(source).network():
         return socket.create_connection((address, 8000), seconds)
@@ -97,8 +104,12 @@ def received(receiver) -> int:
     return count
 
 
+def state_of(pid) -> str:
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0]
+
+
 def states(machine) -> set[str]:
-    return {Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] for pid in machine.pids()}
+    return set(map(state_of, machine.pids()))
 
 
 def test_a_killed_agent_leaves_its_pods_running(cluster):
@@ -155,6 +166,9 @@ def test_a_power_cut_is_silent_and_its_undo_is_a_new_boot(cluster):
 def test_a_power_cut_kills_pods_that_orchestra_chaos_has_frozen(cluster):
     pids = cluster.machine("n2").pids()
     cluster.run("chaos freeze n2 --for=10m --detach --yes")
+    # Its spawner runs, but must not vouch for frozen pods.
+    until_blocking(lambda: ready_reason(cluster, "n2") != "AgentReady")
+    assert ready_reason(cluster, "n2") == "NodeStatusUnknown"
     with cluster.power_off("n2"):
         assert not [pid for pid in pids if Path(f"/proc/{pid}").exists()]
 
@@ -170,6 +184,23 @@ def test_two_freezes_end_with_the_second_undo(cluster):
     assert not answers(cluster, "n1", address)
     second.undo()
     until_blocking(lambda: answers(cluster, "n1", address))
+
+
+def test_a_frozen_agent_keeps_its_pods_ready_until_its_machine_is_cut_off(cluster):
+    # Just after a boot, a pod's status may be from before the power cut.
+    until_blocking(lambda: answers(cluster, "n1", pod_on(cluster, "n2").status.podIP))
+    cluster.wait_ready()
+    with cluster.freeze("n2", agent_only=True):
+        until_blocking(
+            lambda: ready_reason(cluster, "n2") == "AgentRestarting" and is_ready(pod_on(cluster, "n2"))
+        )
+        cluster.freeze("n2").undo()
+        until_blocking(lambda: answers(cluster, "n1", pod_on(cluster, "n2").status.podIP))
+        assert state_of(cluster.machine("n2").pid) == "T"
+        began = time.monotonic()
+        with cluster.partition("n2"):
+            until_blocking(lambda: not is_ready(pod_on(cluster, "n2")))
+        assert time.monotonic() - began < RESTART_SECONDS / 2
 
 
 def test_a_partition_cuts_pods_and_open_connections_of_its_peers_only(cluster):

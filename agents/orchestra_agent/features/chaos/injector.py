@@ -156,6 +156,9 @@ class FaultInjector(Actor):
         order = held.order
         try:
             if order.action == pb.Order.FREEZE:
+                if self._runtime is not None:
+                    # The pods freeze too, so the spawner must not tell the masters that they still run.
+                    self._runtime.pulse(has_session=False)
                 own_process.freeze(lifeline, float(deadline))
                 if time.monotonic() >= float(deadline) and not own_process.is_closed(lifeline):
                     from orchestra_agent.features.chaos.effects import end_fault

@@ -1,4 +1,4 @@
-"""Prepares the death notice: a gRPC call that says that the agent has died but its pods still run.
+"""Prepares the death notice: a gRPC call that says that the agent is dead or frozen, but its pods still run.
 
 The spawner sends the notice to a master, which then waits for a new agent instead of replacing the node's
 pods. The spawner has no gRPC library, so the agent encodes the call in advance, as all the bytes that the
@@ -8,14 +8,17 @@ The notice is a call of the RPC `Attend`. The spawner keeps that call open, for 
 is back. If the whole machine dies meanwhile, the master notices the lost connection.
 """
 
+import asyncio
 from collections.abc import Callable, Sequence
 
 from orchestra.aio.http2 import frames
 from orchestra.aio.http2.grpc.headers import fixed_request_block
 from orchestra.aio.http2.grpc.messages import framed
+from orchestra.aio.rpc.services import channel_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.runtime.contract import Runtime
+from orchestra_agent.runtime.spawner.server.agent_pulse import PULSE_S
 
 _SERVICE = wire.DESCRIPTOR.services_by_name["Agents"].full_name
 
@@ -67,12 +70,26 @@ class DeathNoticeUpdater:
         registration = self._session.registration
         # The values from which the spawner's current notice was made.
         current: tuple[str, Sequence[str]] | None = None
+        held_session = 0
         while True:
             seen = registration.version
             if registration.master and (registration.master, self._tls()) != current:
                 current = registration.master, self._tls()
                 await self._set_notice(*current)
+            if registration.sessions != held_session:
+                held_session = registration.sessions
+                await self._runtime.hold_connection(self._session_fileno)
             await registration.wait_for_change(seen)
+
+    def _session_fileno(self) -> int:
+        stub = self._session.stub
+        return -1 if stub is None else channel_of(stub).fileno()
+
+    async def send_pulses(self) -> None:
+        """Lets the spawner notice that the agent is frozen. It runs until it is cancelled."""
+        while True:
+            self._runtime.pulse(has_session=self._session.connected)
+            await asyncio.sleep(PULSE_S)
 
     async def _set_notice(self, master: str, tls: Sequence[str]) -> None:
         host, _, port = master.rpartition(":")

@@ -162,6 +162,9 @@ class ThreadedChannel:
     def set_keepalive(self, keepalive: Keepalive) -> None:
         """Does nothing, because grpcio cannot change the keep-alive of an existing channel."""
 
+    def fileno(self) -> int:
+        return -1
+
     async def announced_release(self) -> tuple[int, int] | None:
         return None
 

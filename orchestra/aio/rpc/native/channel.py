@@ -279,6 +279,13 @@ class Http2Channel:
         if self._connection is not None:
             self._connection.origin.keepalive = keepalive
 
+    def fileno(self) -> int:
+        transport = None if self._connection is None else self._connection.transport
+        if transport is None or transport.is_closing():
+            return -1
+        connected: socket.socket = transport.get_extra_info("socket")
+        return connected.fileno()
+
     @property
     def is_connected(self) -> bool:
         """Whether a connection is open and accepts new calls."""

@@ -1,7 +1,8 @@
-"""Distinguishes a crashed agent, whose pods still run, from a lost machine.
+"""Distinguishes a crashed or frozen agent, whose pods still run, from a lost machine.
 
 When the agent dies, the spawner calls the master within moments to *vouch* for the pods: it confirms that
-they still run. That call, Attend, stays open until the next agent has connected.
+they still run. That call, Attend, stays open until the next agent has connected. For a frozen agent, the call
+arrives before the session times out, and the spawner ends it once that agent has a session again.
 
 An agent that ends its session on purpose sends the message Goodbye. When a stream breaks, the node stays
 Ready for a short time, so that healthy pods keep their traffic. Only if no spawner calls and no agent returns
@@ -67,7 +68,7 @@ class _Wait:
 class _AttendCall:
     """A spawner's open Attend call."""
 
-    # The agent process that has died.
+    # The agent process that has died or is frozen.
     instance: str
     # Within this time the next agent is due to connect.
     seconds: int
@@ -119,7 +120,7 @@ class CrashDetector:
     def _report_restart_if_attended(self, node: str, instance: str, now_ns: int) -> bool:
         """Reports an agent as restarting if its spawner's Attend call is open, and returns whether it is.
 
-        That call can arrive before the agent's stream ends, because a lost packet delays the end of a stream.
+        That call can arrive before the agent's stream ends, if the agent is frozen or a packet was lost.
         """
         call = self._calls.get(node)
         if call is None or call.instance != instance:
@@ -173,10 +174,11 @@ class CrashDetector:
                     changed.clear()
                     await changed.wait()
         except TimeoutError:
-            return
+            # A frozen agent's session may have ended long after the call began.
+            if self._is_awaited(node, call):
+                self._liveness.restart_given_up(node, instance, monotonic_ns())
         except asyncio.CancelledError:
-            # Meanwhile the spawner may have called again, or the next agent may have connected.
-            if not self._closed and self._calls.get(node) is call and self._is_newest(node, instance):
+            if self._is_awaited(node, call):
                 log.warning("spawner lost: its call broke", node=node)
                 self.attend_call_broke(node, instance, monotonic_ns())
             raise
@@ -184,6 +186,12 @@ class CrashDetector:
             unsubscribe()
             if self._calls.get(node) is call:
                 del self._calls[node]
+
+    def _is_awaited(self, node: str, call: _AttendCall) -> bool:
+        """Whether the node relies on this call: it has no session, and its spawner has not called again."""
+        state = self._liveness.state(node)
+        has_no_session = state is not None and state.instance == call.instance and not state.connected
+        return has_no_session and not self._closed and self._calls.get(node) is call
 
     def _is_newest(self, node: str, instance: str) -> bool:
         """Whether `instance` is still the agent process that has connected last for this node."""

@@ -245,6 +245,13 @@ class RememberRequest(PodRequest):
     settled: Sequence[str]
 
 
+class PulseRequest(TypedDict):
+    """`pulse` shows that the agent is not frozen."""
+
+    # Whether the spawner sends the death notice if this is the last pulse.
+    has_session: bool
+
+
 class DeathNoticeRequest(TypedDict):
     """`bequeath` sets the "death notice": the gRPC call that the spawner makes to a master if the agent dies.
 

@@ -27,6 +27,7 @@ from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamesp
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.port_guard.guard import PortGuard
 from orchestra_agent.runtime.spawner.server import dns_sockets, lease, node_port_sockets, pod_sockets, reexec
+from orchestra_agent.runtime.spawner.server.agent_pulse import AgentPulse
 from orchestra_agent.runtime.spawner.server.connection import AgentLink
 from orchestra_agent.runtime.spawner.server.death_notice import DeathNotice
 from orchestra_agent.runtime.spawner.server.lease_watchdog import LeaseWatchdog
@@ -54,7 +55,8 @@ class Spawner(state.Serializable):
     """The containers of one node. Everything runs in the one thread that calls `run`."""
 
     TRANSIENT = (
-        "_agent", "_own_fds", "_poller", "_port_guards", "_stale_mounts", "_standby", "_watchdog", "build",
+        "_agent", "_own_fds", "_poller", "_port_guards", "_pulse", "_stale_mounts", "_standby", "_watchdog",
+        "build",
     )  # fmt: skip
     STATE_FIELDS: ClassVar = {
         "_checkpoints": "_records", "_death_notice": "_will", "_got_sigterm": "_told_to_end",
@@ -98,6 +100,7 @@ class Spawner(state.Serializable):
         self._long_lease: requests.LongLease | None = None
         self._watchdog = LeaseWatchdog()
         self._death_notice = DeathNotice()
+        self._pulse = AgentPulse()
         self._got_sigterm = False
         # By address, the file descriptors of the sockets of the userspace proxy and of the DNS server.
         self._node_port_sockets: dict[str, int] = {}
@@ -155,7 +158,7 @@ class Spawner(state.Serializable):
     def _timeout(self) -> float | None:
         """Returns the seconds until the next deadline, or None if there is none."""
         now = time.monotonic()
-        timeouts = [*self._supervisor.timeouts(), *self._standby.timeouts()]
+        timeouts = [*self._supervisor.timeouts(), *self._standby.timeouts(), *self._pulse.timeouts(now)]
         if not self._agent.is_connected and self._current_linger_s() >= 0:
             timeouts.append(self._agent.disconnected_at + self._current_linger_s() - now)
         if self._death_notice.due:
@@ -182,6 +185,11 @@ class Spawner(state.Serializable):
         now = time.monotonic()
         if 0 < self._death_notice.due <= now:
             self._death_notice.send(agent_is_back=self._agent.is_connected)
+            self._death_notice.release_connection()
+        if self._pulse.take_due_notice(now) and self._has_running_pods:
+            self._death_notice.send(agent_is_back=False)
+        if self._pulse.take_due_detach(now):
+            self._supervisor.outputs.unsubscribe_all()
         self._supervisor.check_deadlines()
         self._enforce_leases()
         if self._agent.is_connected:
@@ -213,8 +221,15 @@ class Spawner(state.Serializable):
     def _on_agent_disconnect(self) -> None:
         # Ends the interactive commands, because their stdin and stdout were connected to the agent.
         self._supervisor.hang_up_all()
-        if not self._supervisor.is_stopping and not self._supervisor.all_ended:
+        self._pulse = AgentPulse()
+        if self._has_running_pods:
             self._death_notice.schedule()
+        if not self._death_notice.due:
+            self._death_notice.release_connection()
+
+    @property
+    def _has_running_pods(self) -> bool:
+        return not self._supervisor.is_stopping and not self._supervisor.all_ended
 
     def _close_sandbox_if_empty(self, pod: str) -> None:
         """Closes the pod's sandbox if that was requested and no other container is left."""
@@ -405,6 +420,15 @@ class Spawner(state.Serializable):
         call = request["words"].encode("latin-1")
         self._death_notice.set(request["host"], request["port"], call, request["stays_s"], request["tls"])
         return {"ok": True, "stays": request["stays_s"] > 0}
+
+    def _do_hold_connection(self, request: requests.Envelope) -> replies.Reply:
+        return {"ok": True, "given": [self._death_notice.hold_connection()]}
+
+    def _do_pulse(self, request: requests.PulseRequest) -> replies.Reply:
+        self._pulse.record(time.monotonic(), has_session=request["has_session"])
+        if self._pulse.is_steady:
+            self._death_notice.hang_up()
+        return {"ok": True}
 
     def _do_lease(self, request: requests.LeaseRequest) -> replies.Reply:
         self._lease_ns = request["until_ns"]

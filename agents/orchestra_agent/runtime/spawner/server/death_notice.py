@@ -1,4 +1,4 @@
-"""Informs the master that only the agent has died, and that its containers keep running.
+"""Informs the master that only the agent has died or is frozen, and that its containers keep running.
 
 To the master, a dead agent and a dead machine look the same: the agent's connection ends. The spawner
 outlives the agent, so it makes a gRPC call that reports the difference. The master then waits for a new agent
@@ -7,12 +7,16 @@ instead of replacing the node's pods.
 The call is "held open": the master answers only when an agent has connected again, or after a time limit
 (`DeathNotice.hold_s`). If the machine goes down meanwhile, the master sees the call break. The agent encodes
 the call in advance, as bytes of HTTP/2, because the spawner has no gRPC library.
+
+After the end of the agent's connection, the master waits only a moment for the call, which a busy machine
+would miss. So the spawner keeps that connection open until the call has arrived.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import select
 import signal
 import socket
 import time
@@ -70,6 +74,11 @@ class DeathNotice(Serializable):
         self.due = 0.0
         # A pidfd of the child process that makes the call, or -1. It stays open until `hang_up`.
         self.sender = -1
+        # The bytes that this child sends.
+        self._call_of_sender = b""
+        # A Unix socket, or -1. The descriptor of the agent's connection stays unread in its queue, and is
+        # closed with it.
+        self._connection_holder = -1
 
     @classmethod
     def empty(cls) -> Self:
@@ -84,6 +93,19 @@ class DeathNotice(Serializable):
         self.tls = list(tls)
         self.due = 0.0
 
+    def hold_connection(self) -> int:
+        """Returns a Unix socket, to which the agent sends the descriptor of its connection to the master."""
+        self.release_connection()
+        holder, agents_end = socket.socketpair()
+        self._connection_holder = holder.detach()
+        return agents_end.detach()
+
+    def release_connection(self) -> None:
+        """Lets the master see the end of a dead agent's connection, once the sender has released it too."""
+        if self._connection_holder >= 0:
+            os.close(self._connection_holder)
+            self._connection_holder = -1
+
     def schedule(self) -> None:
         """Schedules `send`. Call it when the agent disconnects while containers run."""
         if self.call:
@@ -92,9 +114,11 @@ class DeathNotice(Serializable):
     def send(self, *, agent_is_back: bool) -> None:
         """Makes the call, unless an agent is back. A forked child makes it, so the spawner does not block."""
         self.due = 0.0
-        if agent_is_back:
+        # A frozen agent may be killed next. Replacing its call would look like the loss of the machine.
+        if agent_is_back or not self.call or self._is_calling():
             return
         self.hang_up()
+        self._call_of_sender = self.call
         spawner = os.getpid()
         try:
             pid = os.fork()
@@ -106,7 +130,7 @@ class DeathNotice(Serializable):
                 signal.set_wakeup_fd(-1)
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)
                 # The child must not keep the spawner's socket or containers' pipes open.
-                close_all(open_descriptors())
+                close_all(fd for fd in open_descriptors() if fd != self._connection_holder)
                 set_parent_death_signal(signal.SIGKILL)
                 if os.getppid() == spawner:
                     self._call_until_answered()
@@ -114,6 +138,14 @@ class DeathNotice(Serializable):
         with contextlib.suppress(OSError):
             # Without a pidfd the call cannot be cancelled, and ends after hold_s.
             self.sender = syscalls.pidfd_open(pid)
+
+    def _is_calling(self) -> bool:
+        """Whether a child is still making the current call."""
+        if self.sender < 0 or self._call_of_sender != self.call:
+            return False
+        has_exited = select.poll()
+        has_exited.register(self.sender, select.POLLIN)
+        return not has_exited.poll(0)
 
     def hang_up(self) -> None:
         """Cancels a call in progress."""
@@ -128,6 +160,7 @@ class DeathNotice(Serializable):
         end = time.monotonic() + self.hold_s
         pause_s = _RETRY_S
         while not self._call(end) and time.monotonic() < end:
+            self.release_connection()
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, _RETRY_MAX_S)
 
@@ -161,6 +194,7 @@ class DeathNotice(Serializable):
                 # Keep reading: if the connection closes before the answer, the master cancels the call.
                 master.settimeout(max(0.01, end - time.monotonic()) if self.hold_s else _ANSWER_S)
                 piece = master.recv(4096)
+                self.release_connection()
                 received += piece
                 frames = read_frames(received)
                 received = received[frames.length :]

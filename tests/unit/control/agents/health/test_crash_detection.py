@@ -124,6 +124,29 @@ async def test_the_end_of_an_older_call_does_not_affect_the_newer_one(liveness: 
     assert (await told(liveness)).suspect_since_ns() == 250
 
 
+async def test_a_frozen_agent_that_has_resumed_needs_no_call(liveness: Liveness) -> None:
+    detector = CrashDetector(liveness)
+    call = _attended(detector)
+    await asyncio.sleep(0)
+    detector.stream_broke("n1", "first", 200)
+    liveness.connected("n1", "first", 300)
+    call.cancel()
+    await asyncio.wait((call,))
+    assert not detector._waits
+    # The machine's loss is noticed as early as ever.
+    detector.stream_broke("n1", "first", 400)
+    assert (await told(liveness)).suspect_since_ns() == 400
+
+
+async def test_a_frozen_agent_is_awaited_only_while_the_call_lasts(liveness: Liveness) -> None:
+    detector = CrashDetector(liveness)
+    call = _attended(detector)
+    await asyncio.sleep(27)
+    detector.stream_broke("n1", "first", 200)
+    await call
+    assert state(liveness).suspect_since_ns() == 250
+
+
 async def test_a_long_eviction_grace_does_not_keep_a_dead_node_ready(
     liveness: Liveness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
