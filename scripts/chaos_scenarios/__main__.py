@@ -8,12 +8,13 @@ import shutil
 import signal
 import sys
 import tempfile
+from functools import partial
 from pathlib import Path
 
 from orchestra.base import log as logging
 from scripts.chaos_scenarios.catalogue import SCENARIOS
 from scripts.chaos_scenarios.table import Table
-from scripts.chaos_scenarios.trial import Row, run_trial
+from scripts.chaos_scenarios.trial import Row, Scenario, run_trial
 from scripts.harness.own_network import may_enter_namespaces, own_network
 
 SECONDS = 6.0
@@ -82,7 +83,9 @@ def run(options: argparse.Namespace, folder: Path) -> bool:
     if not options.json:
         print(table.head(), flush=True)
     for name in names:
-        rows.append(run_trial(SCENARIOS[name], folder / name, options.seconds, options.seed))
+        scenario = SCENARIOS[name]
+        run_scenario = partial(run_trial, scenario) if isinstance(scenario, Scenario) else scenario.run
+        rows.append(run_scenario(folder / name, options.seconds, options.seed))
         if not options.json:
             print(table.line(rows[-1]), flush=True)
     if options.json:

@@ -1,6 +1,7 @@
 """Every scenario, by name."""
 
 from scripts.chaos_scenarios import (
+    absent_agents,
     agents,
     backups,
     disks,
@@ -14,6 +15,7 @@ from scripts.chaos_scenarios import (
     spawners,
 )
 from scripts.chaos_scenarios.half_dead import node_disks, proxies
+from scripts.chaos_scenarios.trial import Scenario
 
 _MODULES = (
     kills,
@@ -30,4 +32,7 @@ _MODULES = (
     node_disks,
     proxies,
 )
-SCENARIOS = {each.name: each for module in _MODULES for each in module.SCENARIOS}
+SCENARIOS: dict[str, Scenario | absent_agents.AbsentAgents] = {
+    **{each.name: each for module in _MODULES for each in module.SCENARIOS},
+    **{each.name: each for each in absent_agents.SCENARIOS},
+}

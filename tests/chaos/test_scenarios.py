@@ -11,7 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from scripts.chaos_scenarios.absent_agents import SCENARIOS as ABSENT_AGENTS
 from tests.needs import needs, needs_pod_network
+from tests.variants import exhaustive_except
 from tests.waiting import until_blocking
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -101,6 +103,22 @@ def test_pods_and_services_outlast_the_faults_of_their_node(scenario: str, fault
     assert row["violations"] == []
     assert row["faults"] >= faults
     assert chaos.returncode == 0
+    assert left_by(chaos.pid) == []
+
+
+@needs("haproxy", "newuidmap", "slirp4netns")
+@pytest.mark.parametrize(
+    "scenario", exhaustive_except(["agents-absent-1"], [each.name for each in ABSENT_AGENTS])
+)
+def test_no_request_fails_while_agents_are_killed_frozen_and_upgraded(scenario: str) -> None:
+    """With 340 requests here, and with 10,000: ./scripts/chaos agents-absent-3."""
+    command = [sys.executable, "-m", "scripts.chaos_scenarios", scenario, "--seconds", "0.2", "--json"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as chaos:
+        said, _ = chaos.communicate(timeout=SECONDS)
+    (row,) = json.loads(said)
+    assert row["violations"] == []
+    assert row["faults"] >= 3
+    assert row["ok"] >= 340
     assert left_by(chaos.pid) == []
 
 
