@@ -165,7 +165,6 @@ class Agent:
             if stop_containers:
                 await parts.netd.stop_all()
             if network is not None:
-                parts.close_features()
                 await network.close(remove=stop_containers, keeps_mesh=is_shutting_down)
             await runtime.close(stop=stop_containers)
             parts.ports.close()

@@ -356,6 +356,7 @@ class AgentParts:
             self.node_port_proxy,
             pods=lambda: [(each.pod, each.network.shares_network) for each in self.registry.active_workers()],
             ingress_addresses=lambda: self.ingress.actor.addresses() if self.ingress.actor else (),
+            hold_locks=self.runtime.hold_locks,
             report=self.session.outbox.report_published_ports,
             save_taken_ports=self.store.save_taken_ports,
         )
@@ -420,11 +421,6 @@ class AgentParts:
         # previous agent left open.
         if stored.services and not self.published_ports.needed.is_set():
             await self.node_port_proxy.sync()
-
-    def close_features(self) -> None:
-        """Call it after the actors have stopped, and before the network is closed."""
-        if self.published_ports.actor is not None:
-            self.published_ports.actor.close()
 
     def add_feature_metrics(self, metrics: "Metrics") -> None:
         if self.ingress.actor is not None:

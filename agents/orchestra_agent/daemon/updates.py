@@ -75,6 +75,7 @@ class UpdateHandler:
         self._report = report
         # None except while a session's snapshot arrives.
         self._initial: _InitialSnapshot | None = None
+        self._has_had_snapshot = False
         # By uid: the pods that the previous agent process saved on disk, and whose containers are gone, as
         # after a reboot. Each is kept until it starts again, or the first snapshot is complete.
         self._stored: dict[str, core.Pod] = {}
@@ -249,9 +250,11 @@ class UpdateHandler:
         if initial is not None:
             self._initial = None
             await self._finish_snapshot(initial)
-            # A restarted agent is about to replace its predecessor's rules, and the Services that it has read
-            # from the disk may have lacked some that publish ports.
-            await self._context.update_published_ports()
+            if not self._has_had_snapshot:
+                self._has_had_snapshot = True
+                # The agent is about to replace its predecessor's rules, and the Services that it has read
+                # from the disk may have lacked some that publish ports.
+                await self._context.update_published_ports()
         # Do not sync in the middle of a snapshot, where a Service may still lack its slices.
         return await self._network.sync() if needs_network_sync and self._initial is None else None
 

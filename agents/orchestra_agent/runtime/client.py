@@ -99,6 +99,10 @@ class SpawnerClient:
     if TYPE_CHECKING:
 
         @overload
+        async def call(
+            self, op: Literal["hold_locks"], **fields: Unpack[requests.LocksRequest]
+        ) -> replies.LocksReply: ...
+        @overload
         async def call(self, op: Literal["hold_connection"]) -> replies.Reply: ...
         @overload
         async def call(self, op: Literal["version"], timeout_s: float = ...) -> replies.VersionReply: ...

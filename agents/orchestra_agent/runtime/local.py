@@ -494,6 +494,14 @@ class LocalRuntime:
     async def set_long_lease(self, state: LongLeaseState) -> None:
         await self._client.call("long_lease", lease=cast("requests.LongLease", state._asdict()))
 
+    async def hold_locks(self, names: Collection[str], keeps_others: bool) -> set[str]:
+        """Tries to take locks among the machine's nodes, and returns all that are held. Raises: OSError."""
+        try:
+            reply = await self._client.call("hold_locks", names=list(names), keeps_others=keeps_others)
+        except RuntimeFailure as error:
+            raise OSError(str(error)) from None
+        return set(reply["names"])
+
     async def hold_connection(self, fileno: Callable[[], int]) -> None:
         with socket.socket(fileno=(await self._client.call("hold_connection"))["given"][0]) as holder:
             if (fd := fileno()) >= 0:

@@ -11,7 +11,6 @@ process.
 """
 
 import asyncio
-import socket
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Final
@@ -42,7 +41,6 @@ from orchestra_agent.features.published_ports.programs import Programs, uptime_s
 from orchestra_agent.features.published_ports.sources import PublisherSources
 from orchestra_agent.network.exposure.state import HostPort
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.kernel.sockets import try_lock_name
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.services.endpoints import ProxyPort, proxied_ports
 from orchestra_agent.network.services.frontends import parse_ip
@@ -71,8 +69,8 @@ class PortPublisher(Actor):
         self._catalog = sources.proxy.catalog
         self._pod_network = sources.network.pods
         self._programs = Programs(taken_ports, sources.save_taken_ports, uptime_seconds())
-        # The locks on the machine's addresses that this node holds, by the uid of their Service.
-        self._locks: dict[str, socket.socket] = {}
+        # The names of the locks on the machine's addresses that this node's spawner holds.
+        self._locks: set[str] = set()
         # The last plan, and its inputs. The inputs are None before the first plan, and after a failure.
         self._publications: dict[ServiceKey, Publication] = {}
         self._inputs: _PlanInputs | None = None
@@ -100,10 +98,6 @@ class PortPublisher(Actor):
             interval_s = _RETRY_S if has_problem else _POLL_S
             await wait_until_set(self._changed, interval_s if self._publications else None)
 
-    def close(self) -> None:
-        while self._locks:
-            self._locks.popitem()[1].close()
-
     async def update(self) -> None:
         """Plans and applies the published ports, and reports the result if it has changed."""
         async with self._updating:
@@ -117,7 +111,7 @@ class PortPublisher(Actor):
     async def _update(self) -> list[core.Service]:
         """Plans and applies the ports if any input has changed. Returns the Services, oldest first."""
         services = sorted(filter(None, map(self._catalog.service, self.services)), key=_age_order)
-        self._update_locks(services)
+        await self._update_locks(services)
         addresses = self._addresses(services)
         requests = [self._request(service, addresses) for service in services]
         inputs = requests, addresses, await self._occupants(requests, addresses)
@@ -130,13 +124,11 @@ class PortPublisher(Actor):
 
     # -- facts -----------------------------------------------------------------------------------
 
-    def _update_locks(self, services: Iterable[core.Service]) -> None:
-        uids = {service.metadata.uid for service in services}
-        for uid in self._locks.keys() - uids:
-            self._locks.pop(uid).close()
-        for uid in uids - self._locks.keys():
-            if (lock := try_lock_name(f"orchestra-published-{uid}")) is not None:
-                self._locks[uid] = lock
+    async def _update_locks(self, services: Iterable[core.Service]) -> None:
+        names = set(map(_lock_name, services))
+        if names != self._locks:
+            # Services from the disk may lack some whose sockets are open, so their locks must stay.
+            self._locks = await self._sources.hold_locks(names, self._catalog.offline)
 
     def _addresses(self, services: Iterable[core.Service]) -> NodeAddresses:
         node = ip_address(self._sources.address.value)
@@ -200,7 +192,7 @@ class PortPublisher(Actor):
             name="/".join(key),
             ports=tuple(map(_port_of, ports)),
             host_ip=parse_ip(host_ip_of(service)),
-            serves_machine=service.metadata.uid in self._locks,
+            serves_machine=_lock_name(service) in self._locks,
             kernel_versions=tuple(kernel_versions),
             is_local=addresses.node.is_loopback
             or all(each.nodeName == self._sources.node for each in endpoints),
@@ -275,6 +267,10 @@ class PortPublisher(Actor):
         if report != self._last_report:
             self._last_report = report
             self._sources.report(report)
+
+
+def _lock_name(service: core.Service) -> str:
+    return f"orchestra-published-{service.metadata.uid}"
 
 
 def _key_of(service: core.Service) -> ServiceKey:

@@ -102,6 +102,13 @@ class DeathNoticeReply(Reply):
     stays: bool
 
 
+class LocksReply(Reply):
+    """The reply to `hold_locks`."""
+
+    # All locks that the spawner holds now.
+    names: list[str]
+
+
 class VersionReply(Reply):
     """The reply to `version`, a request that has only the keys of Envelope."""
 

@@ -245,6 +245,14 @@ class RememberRequest(PodRequest):
     settled: Sequence[str]
 
 
+class LocksRequest(TypedDict):
+    """`hold_locks` takes locks among the nodes of the machine, which outlive the agent."""
+
+    names: list[str]
+    # Whether the spawner keeps the locks that are not named.
+    keeps_others: bool
+
+
 class PulseRequest(TypedDict):
     """`pulse` shows that the agent is not frozen."""
 

@@ -26,7 +26,14 @@ from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace, why_unavailable
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.port_guard.guard import PortGuard
-from orchestra_agent.runtime.spawner.server import dns_sockets, lease, node_port_sockets, pod_sockets, reexec
+from orchestra_agent.runtime.spawner.server import (
+    dns_sockets,
+    lease,
+    machine_locks,
+    node_port_sockets,
+    pod_sockets,
+    reexec,
+)
 from orchestra_agent.runtime.spawner.server.agent_pulse import AgentPulse
 from orchestra_agent.runtime.spawner.server.connection import AgentLink
 from orchestra_agent.runtime.spawner.server.death_notice import DeathNotice
@@ -106,6 +113,7 @@ class Spawner(state.Serializable):
         self._node_port_sockets: dict[str, int] = {}
         self._dns_sockets: dict[str, list[int]] = {}
         self._pod_sockets: dict[str, int] = {}
+        self._machine_locks: dict[str, int] = {}
 
     @classmethod
     def empty(cls) -> Self:
@@ -451,6 +459,10 @@ class Spawner(state.Serializable):
         names = [node_port_sockets.name_of(*place) for place in request["places"]]
         node_port_sockets.close_others(self._node_port_sockets, names)
         return {"ok": True}
+
+    def _do_hold_locks(self, request: requests.LocksRequest) -> replies.LocksReply:
+        kept = list(self._machine_locks) if request["keeps_others"] else []
+        return {"ok": True, "names": machine_locks.hold_only(self._machine_locks, request["names"] + kept)}
 
     def _do_list(self, request: requests.ListRequest) -> replies.ListReply:
         """Returns everything that an agent needs in order to take over from an earlier one."""
