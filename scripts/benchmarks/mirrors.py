@@ -19,7 +19,6 @@ from scripts.benchmarks.figures import Figure
 from scripts.harness.own_network import machine_network
 from scripts.harness.tour import expect
 from scripts.virtual import node_image
-from scripts.virtual.machine import has_kvm
 from scripts.virtual.mirror_cluster import MirrorCluster, mirror_cluster, until
 from scripts.virtual.mirror_faults.observations import read_volumes
 from scripts.virtual.node_machine import DATA_DIR
@@ -28,7 +27,7 @@ from scripts.virtual.node_machine import DATA_DIR
 _PRIMARY = "a"
 _PEER = "b"
 _VOLUME_MIB = 128
-# Under emulation, single rounds differ by a third, so the median needs many.
+# Single rounds differ by a third, so the median needs many.
 _ROUNDS = int(os.environ.get("MIRROR_ROUNDS", "9"))
 _FIO = (
     "fio --name=synced --size=32M --overwrite=1 --rw=randwrite --fdatasync=1 --time_based --runtime=3 "
@@ -64,17 +63,15 @@ async def mirror_agent_growth_mb() -> list[Figure]:
 
 
 def _in_cluster(measure: Callable[[MirrorCluster], list[Figure]]) -> list[Figure]:
-    tools.install("vm-mirror")
+    tools.install("vm")
+    tools.install("kernel")
     with machine_network():
         node_image.system_image()
     with (
         tempfile.TemporaryDirectory(prefix="orchestra-vm-") as folder,
-        mirror_cluster(Path(folder), (_PRIMARY, _PEER), resuming=True) as cluster,
+        mirror_cluster(Path(folder), (_PRIMARY, _PEER), volatile_disks=True) as cluster,
     ):
-        figures = measure(cluster)
-    for figure in figures:
-        figure.notes["machines"] = "KVM" if has_kvm() else "emulated"
-    return figures
+        return measure(cluster)
 
 
 def _run_pods(cluster: MirrorCluster, names: list[str], storage_class: str) -> None:

@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from scripts.installer import go_builds, haproxies, keycloak
+from scripts.installer import go_builds, haproxies, kernel, keycloak
 from scripts.installer.programs import (
     CONDA,
     DEBIAN,
@@ -214,7 +214,12 @@ def main() -> int:
     asked = parser.parse_args().names
     if unknown := [name for name in asked if name != "tests" and not is_installable(name)]:
         parser.error(f"unknown name: {', '.join(unknown)} (--help lists the names)")
-    aliases = {"tests": FOR_TESTS, "etcdctl": ["etcd"], "keycloak": ["java", "keycloak"]}
+    aliases = {
+        "tests": FOR_TESTS,
+        "etcdctl": ["etcd"],
+        "keycloak": ["java", "keycloak"],
+        "kernel": ["kernel-build", "kernel"],
+    }
     names = list(dict.fromkeys(each for name in asked for each in aliases.get(name, [name])))
     os.environ["PATH"] = search_path()
     steps = [partial(_from_debian, [name for name in names if name in DEBIAN or name in DEBIAN_PROGRAMS])]
@@ -228,6 +233,7 @@ def main() -> int:
         "grpc-js": partial(_from_npm, "grpc-js", EXTERNAL_TOOLS / "node"),
         "oidc-provider": partial(_from_npm, "oidc-provider", EXTERNAL_TOOLS / "oidc_provider"),
         "keycloak": keycloak.install,
+        "kernel": kernel.install,
         "page-tools": partial(_from_npm, "page-tools", PAGE_TOOLS),
         "debian-root": _debian_root,
         "firewalld-files": partial(_daemon_files, "firewalld"),

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from scripts.installer.programs import ROOT, TOOLS
 from scripts.installer.steps import APT, NotInstalled, make_once, run, say
+from scripts.installer.suites import apt_options
 
 # For each tool: the sets of suites to try. Unstable suites move on to untested versions, and their packages
 # are sometimes not installable, so the next set takes over.
@@ -15,7 +16,6 @@ SUITES = {
     "haproxy-bundled": [("trixie",)],
     "haproxy-newest": [("experimental", "sid"), ("sid",), ("testing",), ("stable",)],
 }
-_KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 _LAUNCHER = """#!/bin/sh
 lib=${0%/*}/../lib
 OPENSSL_CONF=/dev/null exec "$lib/loader" --inhibit-cache --library-path "$lib" --argv0 "$0" "$lib/haproxy" "$@"
@@ -47,28 +47,10 @@ def install(name: str) -> None:
 
 
 def _download(suites: Sequence[str], work: Path) -> list[Path]:
-    """Returns the packages of HAProxy and its libraries. The machine's own lists of packages do not change."""
+    """Returns the packages of HAProxy and its libraries."""
     from orchestra.features.ingress.model.haproxy_program import TESTED_VERSIONS
 
-    mirrors = run(*APT, "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
-    mirror = mirrors[0] if mirrors else "http://deb.debian.org/debian"
-    (work / "sources").write_text(
-        "".join(f"deb [signed-by={_KEYRING}] {mirror} {it} main\n" for it in suites)
-    )
-    for folder in ("lists", "archives"):
-        (work / folder / "partial").mkdir(parents=True)
-    settings = {
-        "Dir::Etc::sourcelist": work / "sources",
-        "Dir::Etc::sourceparts": "-",
-        "Dir::State::lists": work / "lists",
-        "Dir::State::status": "/dev/null",
-        "Dir::Cache": work,
-        "Debug::NoLocking": 1,
-        "Acquire::Languages": "none",
-        "Acquire::IndexTargets::deb::DEP-11::DefaultEnabled": "false",
-    }
-    options = [f"-o{key}={value}" for key, value in settings.items()]
-    run(*APT, *options, "update")
+    options = apt_options(suites, work)
     newest = re.search(r"haproxy \| +((\d+)\.(\d+)\S*)", run("apt-cache", *options, "madison", "haproxy"))
     if newest is None or (int(newest[2]), int(newest[3])) not in TESTED_VERSIONS:
         raise NotInstalled(f"{suites[0]} has no HAProxy of a tested version")

@@ -17,6 +17,8 @@ KUBERNETES_MODULE = ROOT / "scripts" / "official" / "suite"
 # The servers and the kubectl of the release that Orchestra answers as.
 KUBERNETES = TOOLS / "kubernetes"
 CURRENT_KUBECTL = TOOLS / "current-kubectl"
+# User-Mode Linux, on which `scripts/virtual` runs its machines.
+KERNEL = TOOLS / "kernel" / "linux"
 # The checkers and the libraries of the dashboard's page.
 PAGE_TOOLS = ROOT / "scripts" / "dashboard" / "tools"
 
@@ -102,38 +104,26 @@ DEBIAN = {
         "busybox": "busybox-static",
         "pg_ctlcluster": "postgresql",
     },
-    "vm": {
-        "qemu-system-x86_64": "qemu-system-x86",
-        "mmdebstrap": "mmdebstrap",
-        "mke2fs": "e2fsprogs",
-        "ssh": "openssh-client",
+    "kernel-build": {
+        "gcc": "gcc",
+        "make": "make",
+        "flex": "flex",
+        "bison": "bison",
+        "bc": "bc",
+        "xz": "xz-utils",
     },
-    "vm-install": {
-        "qemu-system-x86_64": "qemu-system-x86",
+    "vm": {
         "mmdebstrap": "mmdebstrap",
         "mke2fs": "e2fsprogs",
         "ssh": "openssh-client",
         "busybox": "busybox-static",
-        "pg_ctlcluster": "postgresql",
-    },
-    "vm-mesh": {
-        "qemu-system-x86_64": "qemu-system-x86",
-        "mmdebstrap": "mmdebstrap",
-        "mke2fs": "e2fsprogs",
-        "ssh": "openssh-client",
+        "ip": "iproute2",
         "nft": "nftables",
         "conntrack": "conntrack",
         "wireguard-go": "wireguard-go",
         "wg": "wireguard-tools",
-    },
-    "vm-mirror": {
-        "qemu-system-x86_64": "qemu-system-x86",
-        "mmdebstrap": "mmdebstrap",
-        "mke2fs": "e2fsprogs",
-        "ssh": "openssh-client",
-        "nft": "nftables",
         "nbdkit": "nbdkit",
-        "psql": "postgresql-client",
+        "pg_ctlcluster": "postgresql",
     },
     "vm-arm64": {
         "qemu-system-aarch64": "qemu-system-arm",
@@ -202,6 +192,7 @@ NAMES = [
     "docker-files",
     "haproxy-bundled",
     "haproxy-newest",
+    "kernel",
     "kopf",
     "ansible",
     "monitoring",
@@ -227,10 +218,6 @@ _FOR_BENCHMARKS = (
 )
 _NOT_FOR_TESTS = (
     *_FOR_BENCHMARKS,
-    "vm",
-    "vm-install",
-    "vm-mesh",
-    "vm-mirror",
     "vm-arm64",
     "cert-manager",
     "device-plugins",

@@ -1,4 +1,4 @@
-"""The nodes of `./scripts/conformance --vm`: virtual machines with Debian's kernel, cgroup v2, systemd and AppArmor.
+"""The nodes of `./scripts/conformance --vm`: virtual machines with cgroup v2, systemd and AppArmor.
 
 `__main__.py` calls `cluster` in place of the function of that name in `cluster.py`. The masters, the registry
 and the suite stay on this machine. Each virtual machine has a tap device on their bridge, and runs the agent
@@ -7,6 +7,7 @@ as the systemd unit that `orchestra service install` writes.
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -15,22 +16,24 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from scripts.harness.tour import Failed
+from scripts.installer.programs import ROOT
 from scripts.official import cluster as local
 from scripts.official import images
-from scripts.virtual import node_image, node_machine
+from scripts.virtual import node_image
 from scripts.virtual.image import run
-from scripts.virtual.machine import Machine, has_kvm
+from scripts.virtual.machine import Machine
+from scripts.virtual.node_machine import NodeMachine
 
-_LAN = "192.168.77"
-# An emulated processor is some twenty times slower than a real one, and its agent answers pings late.
-_MASTER_FLAGS = ("--node-ping-timeout=2m",)
+_MEMORY = "4G"
 # Most specs use these images. A first pull is slow, and must not count against the time-out of a spec.
 _COMMON_IMAGES = ("busybox", "agnhost", "pause")
 _FILE_SYSTEMS_OF_CGROUPS = {"cgroup2fs": "cgroup v2", "tmpfs": "cgroup v1"}
 
 
 def build_image() -> None:
-    """Builds the machines' system unless it is cached. Exits with a message if that fails."""
+    """Builds the machines' kernel and system unless they are cached. Exits with a message if that fails."""
+    if code := subprocess.call([ROOT / "scripts/install", "vm", "kernel"]):
+        sys.exit(code)
     try:
         node_image.system_image()
     except Failed as error:
@@ -55,29 +58,25 @@ def cluster(
     a folder for other commands: `ssh -F $ORCHESTRA_VMS/n1/ssh_config debian` logs in to the node n1.
     """
     with ExitStack() as stack:
-        master_flags = (*flags, *_MASTER_FLAGS)
         kubeconfig = stack.enter_context(
-            local.cluster(work, logs, masters, provide, *master_flags, nodes=0, storage=storage)
+            local.cluster(work, logs, masters, provide, *flags, nodes=0, storage=storage)
         )
         os.environ["ORCHESTRA_VMS"] = str(work)
         try:
-            system = node_image.system_image()
-            code = node_image.make_code_disk(system, work)
+            code = node_image.make_code_disk(work)
             machines = []
             for number in range(1, count + 1):
-                machine = node_machine.new_machine(work / f"n{number}", number, system, code)
+                machine = NodeMachine(work / f"n{number}", f"{local.LAN}.{10 + number}", code, _MEMORY)
                 machines.append(stack.enter_context(closing(machine)))
-            for machine in machines:
-                stack.callback(_save_journal, machine, logs)
+                stack.callback(_save_console, machine, logs)
             with ThreadPoolExecutor(count) as threads:
-                started = [
-                    threads.submit(_start_node, machine, number, node_flags)
-                    for number, machine in enumerate(machines, 1)
-                ]
+                started = [threads.submit(_start_node, machine, node_flags) for machine in machines]
             descriptions = [each.result() for each in started]
         except (Failed, subprocess.SubprocessError) as error:
             raise local.NotStarted(f"a virtual machine has not become a node: {error}") from error
-        report = [*descriptions, f"Flags of the masters: {' '.join(master_flags)}"]
+        report = list(descriptions)
+        if flags:
+            report.append(f"Flags of the masters: {' '.join(flags)}")
         if node_flags:
             report.append(f"Flags of the agents: {' '.join(node_flags)}")
         (logs / "nodes.txt").write_text("\n".join(report) + "\n")
@@ -86,7 +85,7 @@ def cluster(
         print((logs / "nodes.txt").read_text(), end="", flush=True)
 
 
-def _start_node(machine: Machine, number: int, flags: Sequence[str]) -> str:
+def _start_node(machine: NodeMachine, flags: Sequence[str]) -> str:
     """Boots a machine, waits until it runs pods, and returns a line that describes it."""
     name = machine.folder.name
     settings = {
@@ -95,7 +94,7 @@ def _start_node(machine: Machine, number: int, flags: Sequence[str]) -> str:
     }
     registries = (machine.folder.parent / "registries.yaml").read_text()
     files = {"/etc/orchestra/registries.yaml": registries}
-    node_machine.start_agent(machine, f"{_LAN}.{10 + number}", f"{_LAN}.1", settings, files)
+    machine.start_agent(settings, files)
     return _describe(machine, _run_first_pod(name))
 
 
@@ -127,12 +126,11 @@ def _describe(machine: Machine, profile: str) -> str:
         _FILE_SYSTEMS_OF_CGROUPS[file_system],
         systemd,
         f"AppArmor confines containers with {profile}" if is_confined else "AppArmor confines no container",
-        "KVM" if has_kvm() else "one emulated processor",
     )
     return f"Node {machine.folder.name}: {', '.join(facts)}"
 
 
-def _save_journal(machine: Machine, logs: Path) -> None:
+def _save_console(machine: Machine, logs: Path) -> None:
     """Saves the logs of the agent and of the kernel, which has AppArmor's denials."""
-    journal = machine.run("journalctl --no-pager -o short-precise", check=False)
-    (logs / f"{machine.folder.name}.log").write_text(journal + "\n")
+    if (machine.folder / "console").exists():
+        shutil.copy(machine.folder / "console", logs / f"{machine.folder.name}.log")

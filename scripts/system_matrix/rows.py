@@ -274,12 +274,12 @@ ROWS = {
         partial(in_namespaces, System("bullseye")),
     ),
     "selinux": Row(
-        "SELinux enforcing, in qemu",
+        "SELinux enforcing, under User-Mode Linux",
         story(
-            installation=selinux.installs_prepared,
+            installation=selinux.installs_after_refusal,
             meanwhile=[selinux.runs_unconfined],
             throughout=[selinux.enforces],
         ),
-        selinux.in_qemu,
+        selinux.in_virtual_machine,
     ),
 }

@@ -13,11 +13,6 @@ _HOOKS = (
 )
 _FILES = {
     "etc/resolv.conf": f"nameserver {lan.ROUTER}\n",
-    # eth0 serves only SSH.
-    "etc/systemd/system/wired.service.d/lan.conf": (
-        "[Service]\nExecStart=sh -ec 'ip link set eth1 up; "
-        f"ip address add {lan.MACHINE}/{lan.PREFIX_LENGTH} dev eth1; ip route replace default via {lan.ROUTER}'\n"
-    ),
     # Without auditd, the kernel logs the denials.
     "etc/sysctl.d/denials.conf": "kernel.printk_ratelimit = 0\n",
 }
@@ -25,7 +20,7 @@ _FILE_CONTEXTS = "/etc/selinux/default/contexts/files/file_contexts"
 
 
 def selinux_image() -> Path:
-    """Returns the folder with `disk`, `kernel` and `initrd`, and with root's SSH key in `key`."""
+    """Returns the folder with `disk`, and with root's SSH key in `key`."""
     with machine_network():
         return image.cached("selinux", (_PACKAGES, _HOOKS, image.FILES, _FILES), _build)
 
@@ -37,7 +32,6 @@ def _build(work: Path) -> Path:
     for name, text in {**_FILES, "root/.ssh/authorized_keys": (work / "key.pub").read_text()}.items():
         (root / name).parent.mkdir(exist_ok=True)
         (root / name).write_text(text)
-    # A relabelling at the first boot would be emulated.
     image.run("chroot", str(root), "setfiles", "-F", "-m", _FILE_CONTEXTS, "/")
     built = image.make_image(root, work / "image")
     for name in ("key", "key.pub"):

@@ -68,9 +68,10 @@ def all_stages() -> list[Stage]:
         groups = ("network", "images", "edge", "mesh", "conformance-images")
         return Stage(name, steps, summarize_specs, needs_root=True, debian_groups=groups)
 
-    def vm_stage(name: str, command: str, debian_group: str = "") -> Stage:
-        groups = [debian_group or name]
-        return Stage(name, [Step("all", command)], summarize_vm, needs_root=True, debian_groups=groups)
+    def vm_stage(name: str, command: str, debian_group: str = "vm") -> Stage:
+        return Stage(
+            name, [Step("all", command)], summarize_vm, needs_root=True, debian_groups=[debian_group]
+        )
 
     return [
         pytest_stage("tests", "./scripts/test --full"),
@@ -99,16 +100,16 @@ def all_stages() -> list[Stage]:
         vm_stage("vm-install", "./scripts/vm install"),
         vm_stage("vm-mesh", "./scripts/vm mesh"),
         vm_stage("vm-mirror", "./scripts/vm mirror-faults"),
-        vm_stage("vm-mirror-model", "./scripts/vm mirror-model", "vm"),
-        vm_stage("vm-mirror-operations", "./scripts/vm mirror-operations", "vm-mirror"),
-        vm_stage("vm-mirror-recovery", "./scripts/vm mirror-recovery", "vm-mirror"),
+        vm_stage("vm-mirror-model", "./scripts/vm mirror-model"),
+        vm_stage("vm-mirror-operations", "./scripts/vm mirror-operations"),
+        vm_stage("vm-mirror-recovery", "./scripts/vm mirror-recovery"),
         Stage(
             "conformance-mirrored",
             [Step("all", "./scripts/conformance --mirrored")],
             needs_root=True,
             debian_groups=("network", "images", "conformance-images", "vm"),
         ),
-        vm_stage("vm-arm64", "./scripts/vm --arch arm64"),
+        vm_stage("vm-arm64", "./scripts/vm --arch arm64", "vm-arm64"),
     ]
 
 

@@ -1,1 +1,1 @@
-"""A virtual machine with Debian and systemd, for `./scripts/vm`."""
+"""Virtual machines with Debian and systemd, for `./scripts/vm` and `tests/integration/kernel`."""

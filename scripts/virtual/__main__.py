@@ -1,4 +1,4 @@
-"""Takes Debian 13 with systemd, in qemu, from `orchestra fleet up` to `fleet reset`, and checks each step.
+"""Takes Debian 13 with systemd, under User-Mode Linux, from `orchestra fleet up` to `fleet reset`, and checks each step.
 
 The scenario `install` takes two such machines from a wheel, by `orchestra install`, to `orchestra uninstall`.
 The scenario `mesh` runs a node with the kernel's WireGuard behind NAT, against nodes that use wireguard-go.
@@ -7,7 +7,8 @@ The scenario `mirror-faults` kills machines while PostgreSQL and SQLite commit r
 The scenario `mirror-model` compares the simulation's model of DRBD with the kernel's driver.
 The scenario `mirror-operations` converts, moves, restores, clones and expands a mirrored volume.
 The scenario `mirror-recovery` takes one through reboots, a damaged copy, a restored store and a lost cluster.
-With --arch arm64 it runs an agent on Debian's kernel with 16K pages instead, against a master on this machine.
+With --arch arm64 it runs an agent in qemu, on Debian's kernel with 16K pages, against a master on this machine.
+With a command after `--`, it runs that command of this machine under the kernel, and ends with its status.
 """
 
 import argparse
@@ -37,56 +38,57 @@ from scripts.virtual import (
     supplies,
 )
 from scripts.virtual.arm_node import ArmNode
+from scripts.virtual.guest_command import run_in_guest
 from scripts.virtual.image import image
-from scripts.virtual.machine import HOST, Machine, has_kvm
+from scripts.virtual.machine import LAN, Machine, lan
 from scripts.virtual.mirror_cluster import MirrorCluster, keep_logs, mirror_cluster
 from scripts.virtual.mirror_faults import scenario as mirror_faults
 from scripts.virtual.mirror_steps import operations, recovery
+from scripts.virtual.node_machine import NodeMachine
 from scripts.virtual.steps import STEPS
+
+_KERNEL = "User-Mode Linux"
 
 
 def _fleet(folder: Path, options: argparse.Namespace) -> bool:
-    with closing(Machine(image(), folder)) as machine:
-        is_right = walk(machine, STEPS, "KVM" if has_kvm() else "emulated")
+    system = image()
+    with lan(), closing(Machine(system, folder / "debian", f"{LAN}.11")) as machine:
+        is_right = walk(machine, STEPS, _KERNEL)
         if not is_right:
             # The machine's disk is deleted when the run ends.
             print(machine.run("journalctl -u 'orchestra*' -n 200", check=False), flush=True)
         if options.hold and not is_right:
-            print(f"Look around with: ssh -F {machine.ssh_config} {HOST}", flush=True)
+            print(f"Look around with: {machine.shell_command()}", flush=True)
             signal.pause()
     return is_right
 
 
 def _install(folder: Path, options: argparse.Namespace) -> bool:
     downloads = image(), supplies.supplies(), supplies.build_wheel(folder)
-    with own_network(), closing(install_steps.Site(*downloads, folder)) as site:
-        is_right = walk(site, install_steps.STEPS, "KVM" if has_kvm() else "emulated")
+    with lan(), closing(install_steps.Site(*downloads, folder)) as site:
+        is_right = walk(site, install_steps.STEPS, _KERNEL)
         if options.hold and not is_right:
-            command = f"nsenter --net=/proc/{os.getpid()}/ns/net ssh -F {site.first.ssh_config} {HOST}"
-            print(f"Look around with: {command}", flush=True)
+            print(f"Look around with: {site.first.shell_command()}", flush=True)
             signal.pause()
     return is_right
 
 
 def _mesh(folder: Path, options: argparse.Namespace) -> bool:
     expect(os.geteuid() == 0, "only root can make the network of the sites")
-    with mesh_steps.sites(node_image.system_image(), folder) as sites:
-        is_right = walk(sites, mesh_steps.STEPS, "KVM" if has_kvm() else "emulated")
+    with mesh_steps.sites(folder) as sites:
+        is_right = walk(sites, mesh_steps.STEPS, _KERNEL)
         if options.hold and not is_right:
-            command = f"nsenter --net=/proc/{os.getpid()}/ns/net ssh -F {sites.machine.ssh_config} {HOST}"
+            command = sites.machine.shell_command()
             print(f"The other nodes' logs are in {folder}. Look around with: {command}", flush=True)
             signal.pause()
     return is_right
 
 
 def _mesh_throughput(folder: Path, _options: argparse.Namespace) -> bool:
-    system = node_image.system_image()
-    code = node_image.make_code_disk(system, folder, ("scripts", "tests"))
-    drive = ["-drive", f"file={code},format=raw,if=virtio,readonly=on"]
-    with closing(Machine(system, folder, drive, memory="4G")) as machine:
-        machine.power_on()
-        machine.run(f"mount -o ro /dev/vdb {node_image.CODE}")
-        print(machine.run("echo Linux $(uname -r)"), "(KVM)" if has_kvm() else "(emulated)", flush=True)
+    code = node_image.make_code_disk(folder, ("scripts", "tests"))
+    with lan(), closing(NodeMachine(folder / "n1", f"{LAN}.11", code, "4G")) as machine:
+        machine.set_up()
+        print(machine.run("echo Linux $(uname -r)"), flush=True)
         print(machine.run("python3 -m scripts.benchmarks.mesh_throughput"))
     return True
 
@@ -106,7 +108,7 @@ def _mirror_steps(
     steps: Sequence[Callable[[MirrorCluster], str]], folder: Path, _options: argparse.Namespace
 ) -> bool:
     with mirror_cluster(folder, spare_nodes=("c",)) as cluster:
-        is_right = walk(cluster, steps, "KVM" if has_kvm() else "emulated")
+        is_right = walk(cluster, steps, _KERNEL)
         if not is_right:
             keep_logs(cluster)
     return is_right
@@ -126,17 +128,16 @@ def _arm_node(folder: Path, options: argparse.Namespace) -> bool:
     return is_right
 
 
-# By the scenario's name and the architecture: its function, and its group of programs in `./scripts/install`.
 _SCENARIOS = {
-    ("fleet", "amd64"): (_fleet, "vm"),
-    ("fleet", "arm64"): (_arm_node, "vm-arm64"),
-    ("install", "amd64"): (_install, "vm-install"),
-    ("mesh", "amd64"): (_mesh, "vm-mesh"),
-    ("mesh-throughput", "amd64"): (_mesh_throughput, "vm"),
-    ("mirror-faults", "amd64"): (_mirror_faults, "vm-mirror"),
-    ("mirror-operations", "amd64"): (partial(_mirror_steps, operations.STEPS), "vm-mirror"),
-    ("mirror-recovery", "amd64"): (partial(_mirror_steps, recovery.STEPS), "vm-mirror"),
-    ("mirror-model", "amd64"): (_mirror_model, "vm"),
+    ("fleet", "amd64"): _fleet,
+    ("fleet", "arm64"): _arm_node,
+    ("install", "amd64"): _install,
+    ("mesh", "amd64"): _mesh,
+    ("mesh-throughput", "amd64"): _mesh_throughput,
+    ("mirror-faults", "amd64"): _mirror_faults,
+    ("mirror-operations", "amd64"): partial(_mirror_steps, operations.STEPS),
+    ("mirror-recovery", "amd64"): partial(_mirror_steps, recovery.STEPS),
+    ("mirror-model", "amd64"): _mirror_model,
 }
 
 
@@ -158,7 +159,10 @@ def main() -> int:
         metavar="NAME",
         help="run only this fault; may be repeated (%(choices)s)",
     )
-    options = parser.parse_args()
+    words = sys.argv[1:]
+    end = words.index("--") if "--" in words else len(words)
+    options = parser.parse_args(words[:end])
+    command = words[end + 1 :]
     if (options.scenario, options.arch) not in _SCENARIOS:
         parser.error(f"the scenario {options.scenario} does not run on {options.arch}")
     if options.hold and options.scenario in (
@@ -168,12 +172,14 @@ def main() -> int:
         "mirror-recovery",
     ):
         parser.error(f"the scenario {options.scenario} does not support --hold")
-    scenario, programs = _SCENARIOS[options.scenario, options.arch]
-    if code := subprocess.call([ROOT / "scripts/install", programs]):
+    programs = ["vm-arm64"] if options.arch == "arm64" else ["vm", "kernel"]
+    if code := subprocess.call([ROOT / "scripts/install", *programs]):
         return code
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="orchestra-vm-") as folder:
-        return 0 if scenario(Path(folder), options) else 1
+        if command:
+            return run_in_guest(command, Path(folder))
+        return 0 if _SCENARIOS[options.scenario, options.arch](Path(folder), options) else 1
 
 
 if __name__ == "__main__":

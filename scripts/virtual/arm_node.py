@@ -9,7 +9,10 @@ from pathlib import Path
 
 from scripts.harness.tour import NODE_PORT, Failed, expect
 from scripts.virtual.image import make_disk
-from scripts.virtual.machine import POLL_SECONDS, WAIT_SECONDS
+
+# An emulated processor is some twenty times slower than a real one.
+WAIT_SECONDS = 1800
+POLL_SECONDS = 3
 
 _ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 # qemu's user network leads this address to the loopback of this machine.

@@ -1,9 +1,8 @@
-"""Builds a minimal Debian 13 from this machine's apt mirror, once: a disk, a kernel and its initrd."""
+"""Builds a minimal Debian 13 from this machine's apt mirror, once, as the disk of a machine."""
 
 import fcntl
 import hashlib
 import os
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -14,39 +13,22 @@ from scripts.harness.tour import expect
 from scripts.installer.programs import TOOLS
 
 SUITE = "trixie"
-# No udev and no network manager: emulated, they take half of a boot.
-PACKAGES = (
-    "systemd-sysv,dbus,openssh-server,python3,nftables,iproute2,procps,linux-image-cloud-amd64,tiny-initramfs"
-)
-# The address is the one that qemu's user network forwards to.
-NETWORK = """\
-[Unit]
-Wants=network.target
-Before=network.target network-online.target
-[Service]
-Type=oneshot
-RemainAfterExit=yes
-ExecStart=sh -ec 'ip link set eth0 up; ip address add 10.0.2.15/24 dev eth0; ip route add default via 10.0.2.2'
-ExecStop=ip link set eth0 down
-"""
+# The kernel configures the network and has no modules, so the system needs no udev and no network manager.
+PACKAGES = "systemd-sysv,dbus,openssh-server,python3,nftables,iproute2,procps"
 FILES = {
     "etc/hostname": "debian\n",
     "etc/hosts": "127.0.0.1 localhost\n127.0.1.1 debian\n",
     "etc/resolv.conf": "",
-    "etc/modules-load.d/wired.conf": "virtio_net\n",
-    "etc/systemd/system/wired.service": NETWORK,
 }
 HOOKS = (
-    'ln -s ../wired.service "$1/etc/systemd/system/multi-user.target.wants"',
     'chroot "$1" systemctl mask timers.target getty.target modprobe@.service',
     'cd "$1/usr/lib/systemd/system-generators" && rm ./*',
-    'chroot "$1" mktirfs -o /boot/initrd -m no -M no --include-modules=virtio_pci,virtio_blk "$(ls "$1/lib/modules")"',
 )
 BUILD_SECONDS = 1800
 
 
 def image() -> Path:
-    """The folder that holds `disk`, `kernel` and `initrd`."""
+    """The folder that holds `disk`."""
     return cached("amd64", (PACKAGES, FILES, HOOKS), _build)
 
 
@@ -88,10 +70,8 @@ def install_debian(root: Path, packages: str = PACKAGES, commands: Sequence[str]
 
 
 def make_image(root: Path, built: Path) -> Path:
-    """Makes the folder `built` with the disk, the kernel and the initrd of a system, and returns it."""
+    """Makes the folder `built` with the disk of a system, and returns it."""
     built.mkdir()
-    shutil.copy(next(root.glob("boot/vmlinuz-*")), built / "kernel")
-    shutil.copy(root / "boot/initrd", built / "initrd")
     make_disk(root, built / "disk", "16G")
     return built
 

@@ -6,30 +6,17 @@ What the user would type goes through `Site.type`, which counts and times it. Al
 
 import re
 import shlex
-import socket
 import time
 from pathlib import Path
 
 from scripts.harness.tour import expect
 from scripts.virtual import supplies
-from scripts.virtual.machine import Machine
+from scripts.virtual.machine import LAN, Machine
 from scripts.virtual.steps import TRACES
 
-# The machines' addresses on the cable between them. The first one gets another at its reboot, as from DHCP.
-_ADDRESSES = {"one": "192.168.77.11", "two": "192.168.77.12"}
-_ADDRESS_AFTER_REBOOT = "192.168.77.21"
-# Like /etc/network/interfaces, this unit configures the second network device at each boot.
-_LAN_UNIT = """[Unit]
-After=wired.service
-Before=network.target
-[Service]
-Type=oneshot
-RemainAfterExit=yes
-ExecStart=sh -ec 'ip link set eth1 up; ip address add $$(cat /etc/lan-address)/24 dev eth1'
-ExecStart=ip route replace default via 192.168.77.1
-[Install]
-WantedBy=multi-user.target
-"""
+# The first machine gets another address at its reboot, as from DHCP.
+_ADDRESSES = {"one": f"{LAN}.11", "two": f"{LAN}.12"}
+_ADDRESS_AFTER_REBOOT = f"{LAN}.21"
 # The user's SSH key for the second machine is put here.
 _SSH_FOLDER = "/root/.ssh"
 _COMPOSE = "cd /srv/shop && orchestra compose"
@@ -53,23 +40,14 @@ _OF_PACKAGE_MANAGER = (
 
 
 class Site:
-    """Two machines on one cable, and the commands that the user has typed there."""
+    """Two machines on the bridge of `machine.lan`, and the commands that the user has typed there."""
 
     def __init__(self, image: Path, supplies_disk: Path, wheel: Path, folder: Path) -> None:
         self.wheel = wheel
-        with socket.socket(type=socket.SOCK_DGRAM) as near, socket.socket(type=socket.SOCK_DGRAM) as far:
-            near.bind(("127.0.0.1", 0))
-            far.bind(("127.0.0.1", 0))
-            ports = [near.getsockname()[1], far.getsockname()[1]]
-        self.machines: dict[str, Machine] = {}
-        for index, name in enumerate(_ADDRESSES):
-            cable = f"socket,id=lan,localaddr=127.0.0.1:{ports[index]},udp=127.0.0.1:{ports[1 - index]}"
-            devices = [
-                "-drive", f"file={supplies_disk},format=raw,if=virtio,readonly=on",
-                "-netdev", cable, "-device", f"virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:77:00:0{index}",
-            ]  # fmt: skip
-            (folder / name).mkdir()
-            self.machines[name] = Machine(image, folder / name, devices)
+        self.machines = {
+            name: Machine(image, folder / name, address, supplies_disk)
+            for name, address in _ADDRESSES.items()
+        }
         self.first, self.second = self.machines.values()
         # Each command that the user has typed, with its duration in seconds.
         self.typed: list[tuple[str, float]] = []
@@ -92,7 +70,7 @@ class Site:
 
 
 def _boot_bare(site: Site, name: str) -> None:
-    """Boots a machine for the first time, and gives it a name, an address, and the supplies."""
+    """Boots a machine for the first time, and gives it a name and the supplies."""
     machine = site.machines[name]
     machine.power_on()
     machine.run("systemctl is-system-running --wait")
@@ -100,14 +78,12 @@ def _boot_bare(site: Site, name: str) -> None:
         **supplies.SETTINGS,
         "/etc/hostname": name,
         "/etc/hosts": f"127.0.0.1 localhost\n127.0.1.1 {name}\n",
-        "/etc/lan-address": _ADDRESSES[name],
-        "/etc/systemd/system/lan.service": _LAN_UNIT,
-        "/etc/fstab": f"/dev/vdb {supplies.MOUNT_POINT} ext4 ro,noauto\n",
+        "/etc/fstab": f"/dev/ubdb {supplies.MOUNT_POINT} ext4 ro,noauto\n",
         "/srv/shop/compose.yaml": Path(__file__).with_name("compose.yaml").read_text(),
     }
     script = [f"mkdir -p /srv/shop {supplies.MOUNT_POINT}"]
     script += [f"printf %s {shlex.quote(text)} >{path}" for path, text in files.items()]
-    script += [f"hostname {name}", "systemctl enable -q --now lan", f"mount {supplies.MOUNT_POINT}"]
+    script += [f"hostname {name}", f"mount {supplies.MOUNT_POINT}"]
     machine.run(" && ".join(script))
     site.bare[name] = set(machine.run(TRACES).splitlines())
 
@@ -134,9 +110,8 @@ def installs(site: Site) -> str:
 
 def runs_compose(site: Site) -> str:
     """compose up"""
-    # This stands in for the pull from a public registry. An emulated master answers its first push too late.
-    push = f"orchestra push {supplies.MOUNT_POINT}/postgres.tar {supplies.POSTGRES_IMAGE} >&2 && echo pushed"
-    site.first.until("the image is not pushed", lambda: site.first.run(push, check=False))
+    # This stands in for the pull from a public registry.
+    site.first.run(f"orchestra push {supplies.MOUNT_POINT}/postgres.tar {supplies.POSTGRES_IMAGE}")
     site.type(site.first, f"{_COMPOSE} up -d")
     create = "create table if not exists orders as select 'a teapot' as item"
     site.first.until("PostgreSQL does not answer", lambda: _query(site, create))
@@ -164,11 +139,9 @@ def serves(site: Site) -> str:
 def reboots(site: Site) -> str:
     """A reboot, with another address"""
     machine = site.first
-    before = machine.boot_id()
-    machine.run(f"echo {_ADDRESS_AFTER_REBOOT} >/etc/lan-address")
-    # The connection may end before the answer.
-    machine.run("systemctl reboot", check=False)
-    machine.until("the machine has not rebooted", lambda: machine.boot_id() not in ("", before))
+    machine.shut_down()
+    machine.address = _ADDRESS_AFTER_REBOOT
+    machine.power_on()
     machine.until("the row is not back", lambda: _query(site, "select item from orders") == "a teapot")
     _expect_proxy(site, _ADDRESS_AFTER_REBOOT)
     machine.run(f"mount {supplies.MOUNT_POINT}")
@@ -178,7 +151,6 @@ def reboots(site: Site) -> str:
 def joins(site: Site) -> str:
     """A second machine"""
     _boot_bare(site, "two")
-    # `orchestra install --join` would compile everything again there, which takes ten minutes when emulated.
     key = (site.second.folder / "key").read_text()
     site.first.run(f"umask 077; cat >{_SSH_FOLDER}/id_ed25519", stdin=key)
     site.type(site.first, f"orchestra fleet add root@{_ADDRESSES['two']} --timeout 15m")
@@ -199,7 +171,7 @@ def _left_behind(site: Site, name: str) -> set[str]:
     return {
         each
         for each in new
-        if not each.startswith((*_OF_PACKAGE_MANAGER, _SSH_FOLDER)) and "dev eth" not in each
+        if not each.startswith((*_OF_PACKAGE_MANAGER, _SSH_FOLDER)) and "dev vec0" not in each
     }
 
 
@@ -224,4 +196,5 @@ def counts(site: Site) -> str:
     return "\n".join([f"{len(site.typed)} commands in {total:.0f} s", *lines])
 
 
-STEPS = (boots, installs, runs_compose, serves, reboots, joins, uninstalls, counts)
+FIRST_MACHINE_STEPS = (boots, installs, runs_compose, serves, reboots)
+STEPS = (*FIRST_MACHINE_STEPS, joins, uninstalls, counts)

@@ -1,67 +1,90 @@
-"""Runs the image in qemu. The guest reaches nothing; two of its ports are forwarded from loopback."""
+"""Runs a disk of `image.py` under User-Mode Linux: a kernel that is an ordinary process, and needs no KVM.
+
+A machine computes at nearly native speed, but its system calls and page faults are slow. Its one network
+device is a tap on the bridge `lan` of the calling thread's network namespace.
+"""
 
 import base64
 import os
-import socket
+import signal
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from scripts.harness.tour import NODE_PORT, Failed, expect
+from orchestra_agent.network.kernel import netns
+from scripts.harness.network import run_with_input
+from scripts.harness.own_network import own_network
+from scripts.harness.tour import Failed, expect
+from scripts.installer.programs import KERNEL
 
 HOST = "debian"
-# An emulated processor is some twenty times slower than a real one.
-WAIT_SECONDS = 1800
-POLL_SECONDS = 3
+# The first three bytes of the addresses of `lan`.
+LAN = "192.168.77"
+WAIT_SECONDS = 900
+POLL_SECONDS = 0.5
 
 
-def has_kvm() -> bool:
-    """Whether the processor can run the guest itself. The device alone does not say so."""
-    flags = set(Path("/proc/cpuinfo").read_text().split())
-    return bool(flags & {"vmx", "svm"}) and os.access("/dev/kvm", os.R_OK | os.W_OK)
+def kernel_command(folder: Path, memory: str) -> list[str]:
+    """Returns the start of a command that boots the kernel, with its console on standard output."""
+    return [
+        str(KERNEL), f"mem={memory}", "ncpus=2", "seccomp=on", f"uml_dir={folder}", "con=null", "ssl=null",
+        "con0=null,fd:1", "quiet",
+    ]  # fmt: skip
+
+
+@contextmanager
+def lan() -> Iterator[None]:
+    """Moves this thread into a new network namespace with the bridge, which has no way out."""
+    expect(os.geteuid() == 0, "only root can make the network of the machines")
+    with own_network():
+        bridge = f"link add lan address 02:00:00:00:77:01 up type bridge\naddress add {LAN}.1/24 dev lan"
+        run_with_input(["ip", "-batch", "-"], bridge)
+        yield
 
 
 class Machine:
-    """A copy of the image in a folder. All methods raise Failed or SubprocessError.
+    """A machine that is switched off at first. All methods raise Failed or SubprocessError.
 
-    `devices` are further arguments for qemu.
+    Args:
+        image: The folder with the system's disk, which the machine does not change.
+        folder: A new folder for the machine's files. The tap device gets its name.
+        address: The machine's IP address in a /24 network, whose first address is the router.
+        disk: A further disk, which the guest can only read, as /dev/ubdb.
     """
 
     # Further words for the kernel's command line.
-    kernel_options = ""
-    # The time limit of `run`.
-    command_seconds = WAIT_SECONDS
+    kernel_options: Sequence[str] = ()
 
-    def __init__(self, image: Path, folder: Path, devices: Sequence[str] = (), memory: str = "2G") -> None:
-        self._memory = memory
-        self._devices = devices
+    def __init__(
+        self, image: Path, folder: Path, address: str, disk: Path | None = None, memory: str = "2G"
+    ) -> None:
         self.folder = folder
+        # A change takes effect at the next `start`.
+        self.address = address
+        # With this file, ssh reaches HOST from any network namespace.
         self.ssh_config = folder / "ssh_config"
         self._image = image
-        self._qemu: subprocess.Popen[bytes] | None = None
-        with socket.create_server(("127.0.0.1", 0)) as ssh, socket.create_server(("127.0.0.1", 0)) as web:
-            self._ssh_port = ssh.getsockname()[1]
-            self.web_port = web.getsockname()[1]
-        self._make_files()
-        self.ssh_config.write_text(
-            f"Host {HOST}\nHostName 127.0.0.1\nPort {self._ssh_port}\nUser root\nIdentitiesOnly yes\n"
-            f'IdentityFile "{folder}/key"\nUserKnownHostsFile "{folder}/known_hosts"\n'
-            "StrictHostKeyChecking accept-new\nConnectTimeout 30\nServerAliveInterval 30\nLogLevel ERROR\n"
-        )
+        self._disk = disk
+        self._memory = memory
+        self._mac_address = f"52:54:00:77:00:{int(address.rpartition('.')[2]):02x}"
+        # These words run a command in the bridge's network namespace.
+        self.enter_network = ["nsenter", f"--net=/proc/{os.getpid()}/fd/{netns.open_current()}"]
+        self._kernel: subprocess.Popen[bytes] | None = None
+        folder.mkdir()
+        tap = f"tuntap add dev {folder.name} mode tap\nlink set dev {folder.name} up master lan"
+        run_with_input(["ip", "-batch", "-"], tap)
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key"], check=True)
 
-    def _make_files(self) -> None:
-        """Creates the machine's disk and root's SSH key in its folder."""
-        self.reinstall()
-        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.folder / "key"], check=True)
+    @property
+    def router(self) -> str:
+        """The IP address of the bridge."""
+        return f"{self.address.rpartition('.')[0]}.1"
 
     def reinstall(self) -> None:
-        """Gives a machine that is switched off a fresh copy of the image's disk."""
-        subprocess.run(["cp", "--sparse=always", self._image / "disk", self.folder], check=True)
-
-    def _system_disk(self) -> str:
-        """Returns qemu's options for the disk. It keeps each write that the guest has sent, flushed or not."""
-        return "file=disk,cache=unsafe"
+        """Discards all that a machine has written to its disk. It must be switched off."""
+        (self.folder / "changes").unlink()
 
     def power_on(self) -> None:
         """Returns when root can log in."""
@@ -69,48 +92,63 @@ class Machine:
         self.until("sshd does not answer", self.boot_id)
 
     def start(self) -> None:
-        """Starts qemu, and returns at once. The file `console` has the console's output of all boots."""
+        """Starts the kernel, and returns at once. The file `console` has the console's output of all boots."""
+        self.ssh_config.write_text(
+            f"Host {HOST}\nProxyCommand {' '.join(self.enter_network)} busybox nc {self.address} 22\nUser root\n"
+            f'IdentitiesOnly yes\nIdentityFile "{self.folder}/key"\nUserKnownHostsFile "{self.folder}/known_hosts"\n'
+            "StrictHostKeyChecking accept-new\nConnectTimeout 60\nLogLevel ERROR\nKexAlgorithms curve25519-sha256\n"
+            "ServerAliveInterval 5\nServerAliveCountMax 24\n"
+        )
         # Source: systemd.system-credentials(7).
         key = base64.b64encode((self.folder / "key.pub").read_bytes()).decode()
-        # With the same addresses in each process, qemu translates a library only once.
-        kernel = f"root=/dev/vda rw console=ttyS0 quiet mitigations=off norandmaps {self.kernel_options}"
-        kernel += f" systemd.set_credential_binary=ssh.authorized_keys.root:{key}"
-        forwards = (
-            f"hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22,hostfwd=tcp:127.0.0.1:{self.web_port}-:{NODE_PORT}"
-        )
-        processor = ["-accel", "kvm", "-cpu", "host", "-smp", "2"] if has_kvm() else ["-accel", "tcg"]
         words = [
-            "qemu-system-x86_64", *processor, "-m", self._memory, "-nodefaults", "-display", "none",
-            "-kernel", str(self._image / "kernel"), "-initrd", str(self._image / "initrd"), "-append", kernel,
-            "-drive", f"{self._system_disk()},format=raw,if=virtio",
-            "-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console",
-            "-netdev", f"user,id=net,restrict=on,{forwards}", "-device", "virtio-net-pci,netdev=net,romfile=",
-            *self._devices,
-        ]  # fmt: skip
-        # In a session of its own, qemu outlives a Ctrl-C, so that the caller can still fetch logs. Linux also
-        # shares the processors among sessions, so each machine gets its own share.
-        self._qemu = subprocess.Popen(
-            words, cwd=self.folder, stdin=subprocess.DEVNULL, start_new_session=True
-        )
+            *self.enter_network,
+            *kernel_command(self.folder, self._memory),
+            f"ubd0={self.folder}/changes,{self._image}/disk",
+            *([f"ubd1r={self._disk}"] if self._disk else []),
+            "root=/dev/ubda",
+            "rw",
+            f"vec0:transport=tap,ifname={self.folder.name},mac={self._mac_address}",
+            f"ip={self.address}::{self.router}:255.255.255.0::vec0:off",
+            f"systemd.set_credential_binary=ssh.authorized_keys.root:{key}",
+            *self.kernel_options,
+        ]
+        # In a session of its own, the kernel outlives a Ctrl-C, so that the caller can still fetch logs. Linux
+        # also shares the processors among sessions, so each machine gets its own share.
+        with (self.folder / "console").open("ab") as console:
+            self._kernel = subprocess.Popen(
+                words, stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True
+            )
+
+    def reboot(self) -> None:
+        """Returns when root can log in again."""
+        before = self.boot_id()
+        # The connection may end before the answer.
+        self.run("systemctl reboot", check=False)
+        self.until("the machine has not rebooted", lambda: self.boot_id() not in ("", before))
 
     def shut_down(self) -> None:
         """Returns when the guest has switched itself off."""
-        assert self._qemu is not None
-        # The connection may end before the answer.
+        assert self._kernel is not None
         self.run("systemctl poweroff", check=False)
-        self._qemu.wait(WAIT_SECONDS)
+        self._kernel.wait(WAIT_SECONDS)
 
     def close(self) -> None:
-        """Pulls the plug."""
-        if self._qemu is not None:
-            self._qemu.kill()
-            self._qemu.wait()
+        """Pulls the plug. The guest's page cache is lost, but the disk keeps each write that it has been sent."""
+        if self._kernel is not None and self._kernel.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self._kernel.pid, signal.SIGKILL)
+            self._kernel.wait()
+
+    def shell_command(self) -> str:
+        """Returns the command with which a person logs in."""
+        return f"ssh -F {self.ssh_config} {HOST}"
 
     def run(self, script: str, stdin: str = "", *, check: bool = True) -> str:
         """What a script prints when root runs it."""
         words = ["ssh", "-F", str(self.ssh_config), "-oBatchMode=yes", HOST, script]
         done = subprocess.run(
-            words, input=stdin, capture_output=True, text=True, timeout=self.command_seconds, check=False
+            words, input=stdin, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False
         )
         expect(
             not (check and done.returncode),
@@ -131,7 +169,7 @@ class Machine:
         """Polls, since no connection outlasts a reboot."""
         end = time.monotonic() + WAIT_SECONDS
         while not holds():
-            expect(self._qemu and self._qemu.poll() is None, f"{problem}: qemu has ended")
+            expect(self._kernel and self._kernel.poll() is None, f"{problem}: the kernel has ended")
             if time.monotonic() > end:
                 console = (self.folder / "console").read_text(errors="replace")[-1000:]
                 raise Failed(f"{problem} after {WAIT_SECONDS} s. The console:\n{console}")

@@ -19,8 +19,8 @@ from scripts.benchmarks.mesh import start_idle_pods
 from scripts.harness.tour import expect
 from scripts.site_network.layout import Lan, PublicMachine
 from scripts.site_network.network import router_of
-from scripts.virtual import node_image, node_machine
-from scripts.virtual.machine import Machine
+from scripts.virtual import node_image
+from scripts.virtual.node_machine import NodeMachine
 from tests.integration.features.mesh.clusters import paths
 from tests.integration.sites_cluster import POD_PORT, SitesCluster, is_ready
 
@@ -30,8 +30,6 @@ _SITES = (
     Lan("office", ["desk"], "192.168.2.0/24"),
 )
 _OTHER_NODES = ("cloud", "desk")
-# An emulated processor is some twenty times slower than a real one, and its agent answers pings late.
-_MASTER_FLAGS = ("--node-ping-timeout=2m",)
 _SETTLE_SECONDS = 40
 _CONNECT_SECONDS = 5
 # Prints the PSS in KiB of each Python process in the machine's own network: the agent and its spawner.
@@ -44,17 +42,17 @@ class Sites(NamedTuple):
     """The cluster, and the virtual machine in it. Each node gets a `SitesCluster.pod` of its own name."""
 
     cluster: SitesCluster
-    machine: Machine
+    machine: NodeMachine
 
 
 @contextmanager
-def sites(system: Path, folder: Path) -> Iterator[Sites]:
-    """Makes the network and the machine. Meanwhile this thread is on the home router, where qemu runs."""
-    code = node_image.make_code_disk(system, folder)
+def sites(folder: Path) -> Iterator[Sites]:
+    """Makes the network and the machine. Meanwhile this thread is on the home router."""
+    code = node_image.make_code_disk(folder)
     with (
         SitesCluster(folder, _SITES) as cluster,
         cluster.network.entered(router_of("home")),
-        closing(node_machine.new_machine(folder / "pi", 1, system, code)) as machine,
+        closing(NodeMachine(folder / "pi", "192.168.1.11", code)) as machine,
     ):
         yield Sites(cluster, machine)
 
@@ -130,9 +128,9 @@ def _keeping_connection(sites: Sites) -> Iterator[None]:
 
 def joins(sites: Sites) -> str:
     """A machine behind NAT joins"""
-    sites.cluster.start_master("cloud", *_MASTER_FLAGS)
+    sites.cluster.start_master("cloud")
     settings = {"join": sites.cluster.cli("token", "create").strip()}
-    node_machine.start_agent(sites.machine, "192.168.1.11", "192.168.1.1", settings, {})
+    sites.machine.start_agent(settings)
     _until(sites, "the node is not ready", lambda: any(map(is_ready, sites.cluster.read("nodes")["items"])))
     return ", ".join(sites.machine.run("echo Linux $(uname -r); python3 -V").splitlines())
 

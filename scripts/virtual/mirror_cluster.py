@@ -21,9 +21,9 @@ from orchestra.base.errors import OrchestraError
 from scripts.harness.tour import expect
 from scripts.site_network.layout import Lan
 from scripts.site_network.network import router_of
-from scripts.virtual import node_image, node_machine
-from scripts.virtual.machine import Machine
-from scripts.virtual.resuming_node import ResumingNode
+from scripts.virtual import node_image
+from scripts.virtual.node_machine import NodeMachine
+from scripts.virtual.volatile_disk import VolatileDiskNode
 from tests.integration.sites_cluster import SitesCluster, is_ready
 
 T = TypeVar("T")
@@ -57,28 +57,19 @@ class MirrorCluster:
         self.control = control
         self.masters = tuple(masters)
         # The virtual machines, by the names of their nodes. `Machine.run` runs a script in one.
-        self.machines: dict[str, Machine] = {}
+        self.machines: dict[str, NodeMachine] = {}
         # The flags with which a master starts from now on.
         self.master_flags: list[str] = []
 
     def address(self, node: str) -> str:
         """Returns a node's IP address."""
-        return f"{_LAN}.{_FIRST_NODE_HOST + list(self.machines).index(node)}"
+        return self.machines[node].address
 
     def add_nodes(self, *nodes: str, settings: Mapping[str, str] | None = None) -> None:
         """Boots these machines for the first time, in parallel, and waits until their nodes are ready."""
         all_settings = {"join": self.control.cli("token", "create").strip(), **(settings or {})}
-
-        def add(node: str) -> None:
-            machine = self.machines[node]
-            if isinstance(machine, ResumingNode):
-                machine.start_agent(self.address(node), f"{_LAN}.1", all_settings)
-            else:
-                node_machine.start_agent(machine, self.address(node), f"{_LAN}.1", all_settings, {})
-                machine.run(f"{node_machine.LOG_TO_CONSOLE}; sync")
-
         with ThreadPoolExecutor(len(nodes)) as threads:
-            list(threads.map(add, nodes))
+            list(threads.map(lambda node: self.machines[node].start_agent(all_settings), nodes))
         self.wait_until_ready(*nodes)
 
     def wait_until_ready(self, *nodes: str) -> None:
@@ -162,7 +153,7 @@ def mirror_cluster(
     *,
     spare_nodes: Sequence[str] = (),
     masters: Sequence[str] = ("m1",),
-    resuming: bool = False,
+    volatile_disks: bool = False,
 ) -> Iterator[MirrorCluster]:
     """Runs a cluster with ready nodes. If the block raises, the logs are saved and their folder is printed.
 
@@ -171,20 +162,17 @@ def mirror_cluster(
         nodes: The names of the nodes.
         spare_nodes: Further machines, which stay switched off until `MirrorCluster.add_nodes`.
         masters: The names of the masters.
-        resuming: Whether the machines are those of `resuming_node.py`, which keep only the agent's data.
+        volatile_disks: Whether the agents' data is on the disks of `volatile_disk.py`.
     """
     expect(os.geteuid() == 0, "only root can make the cluster's network")
-    system = node_image.system_image()
-    code = node_image.make_code_disk(system, folder)
+    code = node_image.make_code_disk(folder)
     with ExitStack() as stack:
         control = stack.enter_context(SitesCluster(folder, [Lan("home", masters, f"{_LAN}.0/24")]))
         stack.enter_context(control.network.entered(router_of("home")))
         cluster = MirrorCluster(control, masters)
-        for number, node in enumerate((*nodes, *spare_nodes), 1):
-            if resuming:
-                machine: Machine = ResumingNode(folder / node, number, code)
-            else:
-                machine = node_machine.new_machine(folder / node, number, system, code)
+        new_machine = VolatileDiskNode if volatile_disks else NodeMachine
+        for number, node in enumerate((*nodes, *spare_nodes), _FIRST_NODE_HOST):
+            machine = new_machine(folder / node, f"{_LAN}.{number}", code)
             cluster.machines[node] = stack.enter_context(closing(machine))
         try:
             cluster.power_on(*masters)

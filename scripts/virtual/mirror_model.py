@@ -15,7 +15,8 @@ from pathlib import Path
 
 from scripts.installer.programs import ROOT
 from scripts.virtual import node_image
-from scripts.virtual.machine import HOST, Machine
+from scripts.virtual.machine import LAN, lan
+from scripts.virtual.node_machine import NodeMachine
 from tests.simulation.mirrors import sequences
 
 RESULT = ROOT / "build/observed.json"
@@ -27,13 +28,10 @@ def compare_with_drbd(folder: Path, hold: bool) -> bool:
     wanted = sequences.scripted() | {
         f"seed {seed}": sequences.random_sequence(seed) for seed in _RANDOM_SEEDS
     }
-    system = node_image.system_image()
-    code = node_image.make_code_disk(system, folder, ("scripts", "tests"))
-    drive = ["-drive", f"file={code},format=raw,if=virtio,readonly=on"]
+    code = node_image.make_code_disk(folder, ("scripts", "tests"))
     began = time.monotonic()
-    with closing(Machine(system, folder, drive)) as machine:
-        machine.power_on()
-        machine.run(f"mount -o ro /dev/vdb {node_image.CODE}")
+    with lan(), closing(NodeMachine(folder / "n1", f"{LAN}.11", code)) as machine:
+        machine.set_up()
         print(machine.run("echo Linux $(uname -r)"), flush=True)
         output = machine.run("python3 -m scripts.virtual.drbd_check", json.dumps(wanted))
         observed: dict[str, list[tuple[str, str]]] = {name: [] for name in wanted}
@@ -47,7 +45,7 @@ def compare_with_drbd(folder: Path, hold: bool) -> bool:
             print(f"{time.monotonic() - began:5.0f}s  {outcome}", flush=True)
         print(f"The observations of {sum(map(len, wanted.values()))} steps are in {RESULT}", flush=True)
         if hold and any(differences.values()):
-            print(f"Look around with: ssh -F {machine.ssh_config} {HOST}", flush=True)
+            print(f"Look around with: {machine.shell_command()}", flush=True)
             signal.pause()
         machine.run("python3 -m scripts.virtual.drbd_flush_check")
         print(f"{time.monotonic() - began:5.0f}s  ok  No fsync hangs after a suspension", flush=True)

@@ -1,11 +1,8 @@
-"""Builds the disks of a node for `./scripts/conformance --vm` and the mesh's scenarios of `./scripts/vm`.
-
-`node_machine.py` boots them as a node.
+"""Builds the disks of a node that `node_machine.py` boots.
 
 The system's disk is the Debian of `image.py` with the programs that the scenarios need and Orchestra's
-libraries, and is built once. A second disk has the checkout's code, and is made for each run. All Python
-files are compiled here, by the guest's own interpreter in a chroot, because an emulated processor would take
-minutes for that.
+libraries, and is built once. A second disk has the checkout's code, and is made for each run. It is read-only,
+so its Python files are compiled here, by the guest's own interpreter in a chroot.
 """
 
 import shutil
@@ -20,11 +17,10 @@ from scripts.virtual.supplies import DEBIAN_13
 
 # Where the guest mounts the disk with the code.
 CODE = "/opt/orchestra/code"
-CODE_DISK_BYTES = 256 << 20
 _LIBRARIES = "/opt/orchestra/libraries"
 _PACKAGES = (
-    f"{image.PACKAGES},apparmor,drbd-utils,e2fsprogs,fio,iperf3,kmod,nfs-common,nfs-kernel-server,postgresql,"
-    "sqlite3,wireguard-tools"
+    f"{image.PACKAGES},apparmor,drbd-utils,e2fsprogs,fio,iperf3,kmod,nbd-client,nfs-common,nfs-kernel-server,"
+    "postgresql,sqlite3,wireguard-tools"
 )
 _HOOKS = (
     *image.HOOKS,
@@ -46,7 +42,7 @@ _FILES = {
 
 
 def system_image() -> Path:
-    """Returns the folder with `disk`, `kernel` and `initrd`, and with the disk's files in `root`."""
+    """Returns the folder with `disk`, and with the disk's files in `root`."""
     recipe = (_PACKAGES, _HOOKS, image.FILES, _FILES, running_source().requirements)
     return image.cached("node", recipe, _build)
 
@@ -68,17 +64,22 @@ def _build(work: Path) -> Path:
     return built
 
 
-def make_code_disk(system: Path, folder: Path, extra_packages: Sequence[str] = ()) -> Path:
+def make_code_disk(folder: Path, extra_packages: Sequence[str] = ()) -> Path:
     """Makes a disk with this checkout's packages in an empty folder, and returns it.
 
     `extra_packages` are further folders of the checkout, such as "scripts".
     """
+    packages = ("orchestra", "agents/orchestra_agent", *extra_packages)
+    # The bytecode stays in the checkout, so that the next run compiles only what has changed.
+    script = (
+        f'mount --bind "$1" "$2{CODE}" && root=$2 && shift 2 && chroot "$root" python3 -m compileall -q "$@"'
+    )
+    sources = [f"{CODE}/{package}" for package in packages]
+    image.run(
+        "unshare", "--mount", "sh", "-c", script, "sh", str(ROOT), str(system_image() / "root"), *sources
+    )
     code = folder / "code"
-    ignored = shutil.ignore_patterns("__pycache__")
-    for package in ("orchestra", "agents/orchestra_agent", *extra_packages):
-        shutil.copytree(ROOT / package, code / Path(package).name, ignore=ignored)
-    root = str(system / "root")
-    script = f'mount --bind "$1" "$2{CODE}" && chroot "$2" python3 -m compileall -q {CODE}'
-    image.run("unshare", "--mount", "sh", "-c", script, "sh", str(code), root)
-    image.make_disk(code, folder / "code.disk", f"{CODE_DISK_BYTES >> 10}k")
+    for package in packages:
+        shutil.copytree(ROOT / package, code / Path(package).name)
+    image.make_disk(code, folder / "code.disk", "256M")
     return folder / "code.disk"

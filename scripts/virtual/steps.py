@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from scripts.harness.tour import expect
+from scripts.harness.own_network import machine_network
+from scripts.harness.tour import NODE_PORT, expect
 from scripts.virtual.machine import HOST, WAIT_SECONDS, Machine
 from tests.integration.fleet.wheels import wheel_of
 
@@ -32,7 +33,8 @@ def _fleet(machine: Machine, *words: str) -> None:
     command += ["--ssh-config", str(machine.ssh_config), "--timeout", "15m"]
     variables = {**os.environ, "ORCHESTRA_CONFIG": str(machine.folder / "config")}
     log = machine.folder / f"fleet-{words[0]}.log"
-    with log.open("w") as output:
+    # The command downloads what the machine's bundle needs.
+    with machine_network(), log.open("w") as output:
         code = subprocess.call(
             command,
             env=variables,
@@ -54,9 +56,9 @@ def _unit(machine: Machine, name: str) -> dict[str, str]:
 def _witness(machine: Machine) -> bytes:
     """The name of the process behind the node port; empty if none answers."""
     try:
-        with socket.create_connection(("127.0.0.1", machine.web_port), timeout=20) as connection:
+        with socket.create_connection((machine.address, NODE_PORT), timeout=20) as connection:
             return connection.recv(100)
-    except (ConnectionError, TimeoutError):
+    except OSError:
         return b""
 
 

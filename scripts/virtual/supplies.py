@@ -111,7 +111,7 @@ def _with_libraries(root: Path, paths: Sequence[str]) -> dict[str, Path]:
 def write_postgres_image(archive: Path, root: Path = Path("/")) -> None:
     """Writes an image with the PostgreSQL and BusyBox of a root file system, in the format of `docker save`."""
     versions = sorted(root.glob("usr/lib/postgresql/*/bin/postgres"))
-    expect(versions, "PostgreSQL is not installed: run ./scripts/install vm-install")
+    expect(versions, "PostgreSQL is not installed: run ./scripts/install vm")
     home = f"/{versions[-1].parents[1].relative_to(root)}"
     programs = [f"{home}/bin/{name}" for name in ("postgres", "initdb", "psql", "pg_isready")]
     modules = [f"{home}/lib/{name}" for name in ("plpgsql.so", "dict_snowball.so")]

@@ -19,7 +19,7 @@ SERVER_NODE = "n1"
 SERVER_ADDRESS = "192.168.77.11"
 EXPORT = "/srv/share"
 CLAIM = "shared"
-# An emulated node takes minutes to unpack the driver's images.
+# A node may take minutes to unpack the driver's images.
 _WAIT_SECONDS = 1200
 
 

@@ -26,7 +26,7 @@ _CLASS = "mirrored-impatient"
 POSTGRES_PROGRAMS = "/usr/lib/postgresql/17/bin"
 # The guest's folder with the archive of a new data directory.
 ARCHIVE_FOLDER = "/opt"
-# The settings keep the data small, and spare the emulated processor. None of them affects durability.
+# The settings keep the data small. None of them affects durability.
 _POSTGRES_SETTINGS = (
     "listen_addresses=*", "unix_socket_directories=", "shared_buffers=8MB", "max_connections=20",
     "min_wal_size=2MB", "max_wal_size=8MB", "autovacuum=off", "jit=off", "max_logical_replication_workers=0",

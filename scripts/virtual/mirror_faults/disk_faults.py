@@ -8,7 +8,7 @@ from scripts.virtual.mirror_cluster import until
 from scripts.virtual.mirror_faults.observations import read_volumes
 from scripts.virtual.mirror_faults.trial import Trial
 from scripts.virtual.node_machine import DATA_DIR
-from scripts.virtual.resuming_node import ResumingNode
+from scripts.virtual.volatile_disk import DEVICE, VolatileDiskNode
 
 _PAUSE_SECONDS_MAX = 60
 # By this time, an agent has reported a hung disk.
@@ -20,7 +20,7 @@ _STALLS = 30
 
 def _hung_disk(trial: Trial, node: str) -> AbstractContextManager[None]:
     machine = trial.cluster.machines[node]
-    assert isinstance(machine, ResumingNode)
+    assert isinstance(machine, VolatileDiskNode)
     return machine.hung_disk()
 
 
@@ -104,7 +104,7 @@ def report_file_system_error(trial: Trial) -> str:
     """File system error on the primary's disk"""
     primary, peer = trial.roles()
     began = time.monotonic()
-    trial.cluster.machines[primary].run("echo test >/sys/fs/ext4/vdc/trigger_fs_error")
+    trial.cluster.machines[primary].run(f"echo test >/sys/fs/ext4/{DEVICE}/trigger_fs_error")
     _wait_for_departure(trial, primary, peer)
     trial.settle()
     return _pauses(trial, began)
@@ -115,7 +115,7 @@ def make_disk_read_only(trial: Trial) -> str:
     primary, peer = trial.roles()
     began = time.monotonic()
     trial.cluster.machines[primary].run(
-        f"mount -o remount,errors=remount-ro {DATA_DIR} && echo test >/sys/fs/ext4/vdc/trigger_fs_error"
+        f"mount -o remount,errors=remount-ro {DATA_DIR} && echo test >/sys/fs/ext4/{DEVICE}/trigger_fs_error"
     )
     _wait_for_departure(trial, primary, peer)
     trial.kill(primary)

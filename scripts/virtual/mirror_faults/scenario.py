@@ -10,7 +10,6 @@ from statistics import median
 
 from scripts.harness.tour import expect
 from scripts.virtual import node_image
-from scripts.virtual.machine import has_kvm
 from scripts.virtual.mirror_cluster import mirror_cluster, until
 from scripts.virtual.mirror_faults import databases, disk_faults, faults
 from scripts.virtual.mirror_faults.client import Client
@@ -66,7 +65,7 @@ def plan(kills: int, seed: int) -> list[Fault]:
 
 def run(folder: Path, planned: Sequence[Fault], seed: int) -> None:
     """Runs the faults, and prints a line after each. Raises: Failed, SubprocessError."""
-    print(f"Seed {seed}, {len(planned)} faults, {'KVM' if has_kvm() else 'emulated'}.")
+    print(f"Seed {seed}, {len(planned)} faults.")
     print(
         f"The only setting that is not the default: {databases.REPLACE_SECONDS} s until a peer is replaced."
     )
@@ -80,7 +79,7 @@ def run(folder: Path, planned: Sequence[Fault], seed: int) -> None:
                 folder,
                 spare_nodes=[faults.SPARE_NODE],
                 masters=("m1", "m2", "m3"),
-                resuming=True,
+                volatile_disks=True,
             )
         )
         for node in ("a", "b"):

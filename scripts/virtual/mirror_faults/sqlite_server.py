@@ -1,7 +1,7 @@
 """The program of the SQLite pod: runs each line that a TCP client sends as SQL, and answers with one line.
 
 The arguments are the database file and the port. An error closes the connection. The source is passed to the
-guest's Python as text, and imports little, because imports are slow on an emulated processor.
+guest's Python as text.
 """
 
 import _thread

@@ -18,7 +18,7 @@ from scripts.virtual.mirror_faults.observations import (
     running_apps,
 )
 
-# With healthy nodes, no commit may take this long, however slow the emulation is.
+# With healthy nodes, no commit may take this long.
 STALL_SECONDS_MAX = 10
 # A node that loses its power may lack this much of what was written before the counters were read.
 _IN_FLIGHT_KIB = 2048

@@ -1,0 +1,78 @@
+"""Runs a command of this machine as root under the kernel of `machine.py`, which has cgroup v2.
+
+The guest sees this machine's files read-only. It has an empty disk for temporary files, and no network.
+"""
+
+import os
+import shlex
+import signal
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from scripts.harness.tour import expect
+from scripts.installer.programs import TOOLS
+from scripts.virtual import image
+from scripts.virtual.machine import kernel_command
+
+# The guest's process 1. As under systemd, the command is not in the root cgroup, and mounts are shared.
+_INIT = """#!/bin/bash -e
+export {variables}
+mount -t proc proc /proc
+mount -t sysfs sys /sys
+mount -t cgroup2 none /sys/fs/cgroup
+for folder in /dev/shm /run /var/log; do mount --mkdir -t tmpfs memory $folder; done
+mount --mkdir -t devpts pts /dev/pts
+mount --mkdir -t hostfs -o hostfs={folder} none /run/host
+mount --mkdir -o noinit_itable /dev/ubda $TMPDIR
+mount --make-rshared /
+chmod 1777 $TMPDIR
+mkdir $HOME
+ln -s /proc/self/fd /dev/fd
+ln -s fd/0 /dev/stdin; ln -s fd/1 /dev/stdout; ln -s fd/2 /dev/stderr
+ip link set lo up
+hostname guest
+echo +cpu +cpuset +io +memory +pids >/sys/fs/cgroup/cgroup.subtree_control
+mkdir /sys/fs/cgroup/session
+echo $$ >/sys/fs/cgroup/session/cgroup.procs
+stty -onlcr
+dmesg --console-level crit
+cd {directory}
+set +e
+{command} </dev/null
+echo $? >/run/host/status
+echo o >/proc/sysrq-trigger
+sleep infinity
+"""
+
+
+def run_in_guest(command: Sequence[str], folder: Path) -> int:
+    """Returns the command's exit status. `folder` is an empty one for the guest's disk. Raises: Failed."""
+    variables = {
+        "PATH": os.environ["PATH"],
+        "LANG": "C.UTF-8",
+        "TMPDIR": "/run/disk",
+        "HOME": "/run/disk/home",
+        "ORCHESTRA_TOOLS": str(TOOLS),
+    }
+    script = _INIT.format(
+        variables=shlex.join(f"{name}={value}" for name, value in variables.items()),
+        folder=shlex.quote(str(folder)),
+        directory=shlex.quote(os.getcwd()),
+        command=shlex.join(command),
+    )
+    (folder / "init").write_text(script)
+    (folder / "init").chmod(0o755)
+    image.run("mke2fs", "-q", "-t", "ext4", "-E", "lazy_journal_init=1", str(folder / "disk"), "20G")
+    words = [*kernel_command(folder, "3G"), f"ubd0={folder}/disk", "rootfstype=hostfs", f"init={folder}/init"]
+    with subprocess.Popen(
+        [*words, "root=/dev/root", "ro"], stdin=subprocess.DEVNULL, start_new_session=True
+    ) as kernel:
+        try:
+            kernel.wait()
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(kernel.pid, signal.SIGKILL)
+    expect((folder / "status").exists(), "the kernel has ended before the command")
+    return int((folder / "status").read_text())
