@@ -28,7 +28,7 @@ def install() -> None:
             raise NotInstalled("the kernel is built from Debian's source package, and apt-get is missing")
         with tempfile.TemporaryDirectory(dir=TOOLS) as work:
             source = _unpack(_download(Path(work)))
-            say(f"building User-Mode Linux from Debian's {source.name} (once, in about five minutes)")
+            say(f"building User-Mode Linux from Debian's {source.name} (once, in about ten minutes)")
             _configure(source)
             run("make", "ARCH=um", f"--jobs={len(os.sched_getaffinity(0))}", "linux", cwd=source)
             KERNEL.parent.mkdir(exist_ok=True)

@@ -1,7 +1,7 @@
 """The nodes of `./scripts/conformance --vm`: virtual machines with cgroup v2, systemd and AppArmor.
 
 `__main__.py` calls `cluster` in place of the function of that name in `cluster.py`. The masters, the registry
-and the suite stay on this machine. Each virtual machine has a tap device on their bridge, and runs the agent
+and the suite stay on this machine. Each virtual machine is connected to their bridge, and runs the agent
 as the systemd unit that `orchestra service install` writes.
 """
 

@@ -24,7 +24,6 @@ mount -t sysfs sys /sys
 mount -t cgroup2 none /sys/fs/cgroup
 for folder in /dev/shm /run /var/log; do mount --mkdir -t tmpfs memory $folder; done
 mount --mkdir -t devpts pts /dev/pts
-mount --mkdir -t hostfs -o hostfs={folder} none /run/host
 mount --mkdir -o noinit_itable /dev/ubda $TMPDIR
 mount --make-rshared /
 chmod 1777 $TMPDIR
@@ -41,7 +40,7 @@ dmesg --console-level crit
 cd {directory}
 set +e
 {command} </dev/null
-echo $? >/run/host/status
+echo $? | dd of=/dev/ubdb conv=fsync status=none
 echo o >/proc/sysrq-trigger
 sleep infinity
 """
@@ -58,14 +57,21 @@ def run_in_guest(command: Sequence[str], folder: Path) -> int:
     }
     script = _INIT.format(
         variables=shlex.join(f"{name}={value}" for name, value in variables.items()),
-        folder=shlex.quote(str(folder)),
         directory=shlex.quote(os.getcwd()),
         command=shlex.join(command),
     )
     (folder / "init").write_text(script)
     (folder / "init").chmod(0o755)
     image.run("mke2fs", "-q", "-t", "ext4", "-E", "lazy_journal_init=1", str(folder / "disk"), "20G")
-    words = [*kernel_command(folder, "3G"), f"ubd0={folder}/disk", "rootfstype=hostfs", f"init={folder}/init"]
+    # The exit status comes back on a disk of its own.
+    (folder / "status").write_bytes(bytes(4096))
+    words = [
+        *kernel_command(folder, "3G"),
+        f"ubd0={folder}/disk",
+        f"ubd1={folder}/status",
+        "rootfstype=hostfs",
+        f"init={folder}/init",
+    ]
     with subprocess.Popen(
         [*words, "root=/dev/root", "ro"], stdin=subprocess.DEVNULL, start_new_session=True
     ) as kernel:
@@ -74,5 +80,6 @@ def run_in_guest(command: Sequence[str], folder: Path) -> int:
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(kernel.pid, signal.SIGKILL)
-    expect((folder / "status").exists(), "the kernel has ended before the command")
-    return int((folder / "status").read_text())
+    status = (folder / "status").read_text().rstrip("\0")
+    expect(status, "the kernel has ended before the command")
+    return int(status)

@@ -14,7 +14,7 @@ from scripts.installer.programs import TOOLS
 
 SUITE = "trixie"
 # The kernel configures the network and has no modules, so the system needs no udev and no network manager.
-PACKAGES = "systemd-sysv,dbus,openssh-server,python3,nftables,iproute2,procps"
+PACKAGES = "systemd-sysv,dbus,openssh-server,python3,nftables,iproute2,procps,kmod"
 FILES = {
     "etc/hostname": "debian\n",
     "etc/hosts": "127.0.0.1 localhost\n127.0.1.1 debian\n",

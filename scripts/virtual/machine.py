@@ -1,7 +1,7 @@
 """Runs a disk of `image.py` under User-Mode Linux: a kernel that is an ordinary process, and needs no KVM.
 
 A machine computes at nearly native speed, but its system calls and page faults are slow. Its one network
-device is a tap on the bridge `lan` of the calling thread's network namespace.
+device is connected to the bridge `lan` of the calling thread's network namespace.
 """
 
 import base64
@@ -24,13 +24,18 @@ HOST = "debian"
 LAN = "192.168.77"
 WAIT_SECONDS = 900
 POLL_SECONDS = 0.5
+# Linux 7.2 panics when it opens a tap device, so the guest gets a raw socket on the far end of a veth pair. That
+# socket takes no packets above the MTU, and this machine itself must stay silent there.
+_CABLE = """link add name {port} up master lan gso_max_segs 1 type veth peer name {port}-end
+link set dev {port}-end arp off addrgenmode none
+link set dev {port}-end up"""
 
 
 def kernel_command(folder: Path, memory: str) -> list[str]:
     """Returns the start of a command that boots the kernel, with its console on standard output."""
     return [
         str(KERNEL), f"mem={memory}", "ncpus=2", "seccomp=on", f"uml_dir={folder}", "con=null", "ssl=null",
-        "con0=null,fd:1", "quiet",
+        "con0=null,fd:1", "quiet", "dummy.numdummies=0", "ifb.numifbs=0",
     ]  # fmt: skip
 
 
@@ -49,7 +54,7 @@ class Machine:
 
     Args:
         image: The folder with the system's disk, which the machine does not change.
-        folder: A new folder for the machine's files. The tap device gets its name.
+        folder: A new folder for the machine's files. Its port of the bridge gets the same name.
         address: The machine's IP address in a /24 network, whose first address is the router.
         disk: A further disk, which the guest can only read, as /dev/ubdb.
     """
@@ -73,8 +78,7 @@ class Machine:
         self.enter_network = ["nsenter", f"--net=/proc/{os.getpid()}/fd/{netns.open_current()}"]
         self._kernel: subprocess.Popen[bytes] | None = None
         folder.mkdir()
-        tap = f"tuntap add dev {folder.name} mode tap\nlink set dev {folder.name} up master lan"
-        run_with_input(["ip", "-batch", "-"], tap)
+        run_with_input(["ip", "-batch", "-"], _CABLE.format(port=folder.name))
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key"], check=True)
 
     @property
@@ -108,7 +112,7 @@ class Machine:
             *([f"ubd1r={self._disk}"] if self._disk else []),
             "root=/dev/ubda",
             "rw",
-            f"vec0:transport=tap,ifname={self.folder.name},mac={self._mac_address}",
+            f"vec0:transport=raw,ifname={self.folder.name}-end,mac={self._mac_address}",
             f"ip={self.address}::{self.router}:255.255.255.0::vec0:off",
             f"systemd.set_credential_binary=ssh.authorized_keys.root:{key}",
             *self.kernel_options,

@@ -19,7 +19,7 @@ from scripts.virtual.supplies import DEBIAN_13
 CODE = "/opt/orchestra/code"
 _LIBRARIES = "/opt/orchestra/libraries"
 _PACKAGES = (
-    f"{image.PACKAGES},apparmor,drbd-utils,e2fsprogs,fio,iperf3,kmod,nbd-client,nfs-common,nfs-kernel-server,"
+    f"{image.PACKAGES},apparmor,drbd-utils,e2fsprogs,fio,iperf3,nbd-client,nfs-common,nfs-kernel-server,"
     "postgresql,sqlite3,wireguard-tools"
 )
 _HOOKS = (
