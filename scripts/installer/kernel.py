@@ -16,8 +16,8 @@ from scripts.installer.suites import apt_options
 _OPTIONS = Path(__file__).resolve().with_suffix(".options")
 # The first suite with a kernel that is new enough is used.
 _SUITES = ("stable", "testing")
-# Older versions run on one processor only, and trace each system call with ptrace, which is much slower.
-_OLDEST = (6, 19)
+# Older versions trace each system call with ptrace, which is much slower.
+_OLDEST = (6, 16)
 
 
 def install() -> None:

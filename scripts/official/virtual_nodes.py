@@ -16,7 +16,6 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from scripts.harness.tour import Failed
-from scripts.installer.programs import ROOT
 from scripts.official import cluster as local
 from scripts.official import images
 from scripts.virtual import node_image
@@ -31,9 +30,7 @@ _FILE_SYSTEMS_OF_CGROUPS = {"cgroup2fs": "cgroup v2", "tmpfs": "cgroup v1"}
 
 
 def build_image() -> None:
-    """Builds the machines' kernel and system unless they are cached. Exits with a message if that fails."""
-    if code := subprocess.call([ROOT / "scripts/install", "vm", "kernel"]):
-        sys.exit(code)
+    """Builds the machines' system unless it is cached. Exits with a message if that fails."""
     try:
         node_image.system_image()
     except Failed as error:

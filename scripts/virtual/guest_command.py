@@ -3,6 +3,7 @@
 The guest sees this machine's files read-only. It has an empty disk for temporary files, and no network.
 """
 
+import compileall
 import os
 import shlex
 import signal
@@ -12,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from scripts.harness.tour import expect
-from scripts.installer.programs import TOOLS
+from scripts.installer.programs import ROOT, TOOLS
 from scripts.virtual import image
 from scripts.virtual.machine import kernel_command
 
@@ -48,6 +49,9 @@ sleep infinity
 
 def run_in_guest(command: Sequence[str], folder: Path) -> int:
     """Returns the command's exit status. `folder` is an empty one for the guest's disk. Raises: Failed."""
+    # The guest cannot keep bytecode, so each of its processes would compile the product again.
+    for package in ("orchestra", "agents"):
+        compileall.compile_dir(ROOT / package, quiet=1)
     variables = {
         "PATH": os.environ["PATH"],
         "LANG": "C.UTF-8",

@@ -5,6 +5,7 @@ device is connected to the bridge `lan` of the calling thread's network namespac
 """
 
 import base64
+import itertools
 import os
 import signal
 import subprocess
@@ -29,13 +30,17 @@ POLL_SECONDS = 0.5
 _CABLE = """link add name {port} up master lan gso_max_segs 1 type veth peer name {port}-end
 link set dev {port}-end arp off addrgenmode none
 link set dev {port}-end up"""
+_CORES = itertools.cycle(sorted(os.sched_getaffinity(0)))
 
 
 def kernel_command(folder: Path, memory: str) -> list[str]:
     """Returns the start of a command that boots the kernel, with its console on standard output."""
+    # With a second processor, Linux 7.2 loses interrupts of its disks, which then hang. Each system call of
+    # the guest wakes the kernel's process, and that is cheapest on the same core.
     return [
-        str(KERNEL), f"mem={memory}", "ncpus=2", "seccomp=on", f"uml_dir={folder}", "con=null", "ssl=null",
-        "con0=null,fd:1", "quiet", "dummy.numdummies=0", "ifb.numifbs=0",
+        "taskset", "--cpu-list", str(next(_CORES)), str(KERNEL), "ncpus=1", f"mem={memory}", "seccomp=on",
+        f"uml_dir={folder}", "con=null", "ssl=null", "con0=null,fd:1", "quiet",
+        "dummy.numdummies=0", "ifb.numifbs=0",
     ]  # fmt: skip
 
 

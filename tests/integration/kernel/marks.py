@@ -5,7 +5,7 @@ import pytest
 from scripts.installer.programs import DEBIAN
 from tests.needs import needs, needs_root
 
-# One batch runs them in turn, since each keeps both cores busy. The first run builds the machines' disks.
+# One batch runs them in turn, since each keeps a core busy. The first run builds the machines' disks.
 ON_KERNEL = [
     needs_root,
     needs("kernel", *DEBIAN["vm"]),

@@ -13,16 +13,14 @@ pytestmark = ON_KERNEL
 _LIMITS = "tests/integration/test_limits.py"
 _SELECTIONS = {
     "mission": ["tests/mission"],
-    "limits": [
+    "limits-pause-resize": [
         _LIMITS,
         # It unmounts a hierarchy of cgroup v1.
         f"--deselect={_LIMITS}::test_other_limits_hold_without_a_memory_controller",
         "tests/conformance/test_resources.py::test_who_takes_more_memory_than_its_limit_is_oom_killed",
+        "tests/integration/features/compose/test_lifecycle.py::test_pause_and_signals_reach_one_container_of_a_pod",
+        "tests/conformance/test_sig_node_resize.py",
     ],
-    "pause": [
-        "tests/integration/features/compose/test_lifecycle.py::test_pause_and_signals_reach_one_container_of_a_pod"
-    ],
-    "resize": ["tests/conformance/test_sig_node_resize.py"],
 }
 
 
