@@ -9,10 +9,9 @@ from pathlib import Path
 
 from scripts.harness.tour import NODE_PORT, Failed, expect
 from scripts.virtual.image import make_disk
+from scripts.virtual.machine import WAIT_SECONDS
 
-# An emulated processor is some twenty times slower than a real one.
-WAIT_SECONDS = 1800
-POLL_SECONDS = 3
+_POLL_SECONDS = 3
 
 _ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 # qemu's user network leads this address to the loopback of this machine.
@@ -94,7 +93,7 @@ class ArmNode:
                 if "was lost while" not in str(failure) and "is not connected" not in str(failure):
                     raise
                 print(f"vm: once more, because {str(failure).strip()}", file=sys.stderr)
-                time.sleep(POLL_SECONDS)
+                time.sleep(_POLL_SECONDS)
         return self.orchestra(*words, stdin=stdin)
 
     def until(self, problem: str, holds: Callable[[], object]) -> None:
@@ -106,7 +105,7 @@ class ArmNode:
                 logs = (self.folder / name for name in ("master.log", "console"))
                 tails = (path.read_text(errors="replace")[-2000:] for path in logs if path.exists())
                 raise Failed("\n".join((f"{problem}. The master's log and the console end with:", *tails)))
-            time.sleep(POLL_SECONDS)
+            time.sleep(_POLL_SECONDS)
 
 
 def _end(process: "subprocess.Popen[bytes] | None") -> None:

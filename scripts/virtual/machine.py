@@ -23,7 +23,7 @@ from scripts.installer.programs import KERNEL
 HOST = "debian"
 # The first three bytes of the addresses of `lan`.
 LAN = "192.168.77"
-WAIT_SECONDS = 900
+WAIT_SECONDS = 1800
 POLL_SECONDS = 0.5
 # Linux 7.2 panics when it opens a tap device, so the guest gets a raw socket on the far end of a veth pair. That
 # socket takes no packets above the MTU, and this machine itself must stay silent there.

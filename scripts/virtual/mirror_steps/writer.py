@@ -14,7 +14,7 @@ from scripts.virtual.node_machine import DATA_DIR
 
 CLAIM = "rows"
 # The pod has no image, and runs the guest's programs. It notes each row in a file of the node too, after the
-# volume has acknowledged the row.
+# volume has acknowledged the row. Outside a system path, the pod would wait for that file on its next node.
 _WRITER = """trap exit TERM
 n=0; [ ! -f /data/rows ] || n=$(wc -l </data/rows)
 while :; do n=$((n + 1)); echo $n >>/data/rows; sync /data/rows; echo $n >/acknowledged/row; sleep 2 & wait; done"""
@@ -41,7 +41,7 @@ def pod_spec(claim: str, script: str) -> dict[str, object]:
             {"name": "data", "persistentVolumeClaim": {"claimName": claim}},
             {
                 "name": "acknowledged",
-                "hostPath": {"path": "/var/lib/acknowledged", "type": "DirectoryOrCreate"},
+                "hostPath": {"path": "/var/log/acknowledged", "type": "DirectoryOrCreate"},
             },
         ],
     }
@@ -88,10 +88,10 @@ def wait_for_rows(cluster: MirrorCluster, *, may_have_lost: bool = False) -> int
     machine = cluster.machines[node]
     names = [each["metadata"]["name"] for each in cluster.control.read("nodes")["items"]]
     # The new pod may have overwritten the note on the volume's own node, so only a move is checked for losses.
-    take_note = "cat /var/lib/acknowledged/row && rm /var/lib/acknowledged/row"
+    take_note = "cat /var/log/acknowledged/row && rm /var/log/acknowledged/row"
     notes = {name: cluster.machines[name].run(take_note, check=False) for name in names}
     acknowledged = [] if may_have_lost else [note for name, note in notes.items() if name != node]
-    until("the pod does not write", lambda: machine.run("cat /var/lib/acknowledged/row", check=False))
+    until("the pod does not write", lambda: machine.run("cat /var/log/acknowledged/row", check=False))
     rows = list(map(int, machine.run(f"cat {home}/data/rows").split()))
     expect(rows == list(range(1, len(rows) + 1)), f"the rows are damaged: {rows}")
     expect(all(int(each or 0) < len(rows) for each in acknowledged), f"{acknowledged} rows were acknowledged")
