@@ -7,7 +7,6 @@ import compileall
 import os
 import shlex
 import signal
-import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -15,7 +14,7 @@ from pathlib import Path
 from scripts.harness.tour import expect
 from scripts.installer.programs import ROOT, TOOLS
 from scripts.virtual import image
-from scripts.virtual.machine import kernel_command
+from scripts.virtual.machine import start_kernel
 
 # The guest's process 1. As under systemd, the command is not in the root cgroup, and mounts are shared.
 _INIT = """#!/bin/bash -e
@@ -69,16 +68,9 @@ def run_in_guest(command: Sequence[str], folder: Path) -> int:
     image.run("mke2fs", "-q", "-t", "ext4", "-E", "lazy_journal_init=1", str(folder / "disk"), "20G")
     # The exit status comes back on a disk of its own.
     (folder / "status").write_bytes(bytes(4096))
-    words = [
-        *kernel_command(folder, "3G"),
-        f"ubd0={folder}/disk",
-        f"ubd1={folder}/status",
-        "rootfstype=hostfs",
-        f"init={folder}/init",
-    ]
-    with subprocess.Popen(
-        [*words, "root=/dev/root", "ro"], stdin=subprocess.DEVNULL, start_new_session=True
-    ) as kernel:
+    disks = [f"ubd0={folder}/disk", f"ubd1={folder}/status"]
+    root = ["root=/dev/root", "rootfstype=hostfs", "ro", f"init={folder}/init"]
+    with start_kernel(folder, "3G", [*disks, *root]) as kernel:
         try:
             kernel.wait()
         finally:

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import IO
 
 from orchestra_agent.network.kernel import netns
 from scripts.harness.network import run_with_input
@@ -33,15 +34,31 @@ link set dev {port}-end up"""
 _CORES = itertools.cycle(sorted(os.sched_getaffinity(0)))
 
 
-def kernel_command(folder: Path, memory: str) -> list[str]:
-    """Returns the start of a command that boots the kernel, with its console on standard output."""
+def start_kernel(
+    folder: Path,
+    memory: str,
+    options: Sequence[str],
+    console: IO[bytes] | None = None,
+    through: Sequence[str] = (),
+) -> subprocess.Popen[bytes]:
+    """Boots the kernel, with its console on standard output by default. `through` is a command that runs it."""
     # With a second processor, Linux 7.2 loses interrupts of its disks, which then hang. Each system call of
     # the guest wakes the kernel's process, and that is cheapest on the same core.
-    return [
-        "taskset", "--cpu-list", str(next(_CORES)), str(KERNEL), "ncpus=1", f"mem={memory}", "seccomp=on",
+    words = [
+        *through, "taskset", "--cpu-list", str(next(_CORES)), str(KERNEL), "ncpus=1", f"mem={memory}", "seccomp=on",
         f"uml_dir={folder}", "con=null", "ssl=null", "con0=null,fd:1", "quiet",
-        "dummy.numdummies=0", "ifb.numifbs=0",
+        "dummy.numdummies=0", "ifb.numifbs=0", *options,
     ]  # fmt: skip
+    # In a session of its own, the kernel outlives a Ctrl-C, so that the caller can still fetch logs.
+    kernel = subprocess.Popen(
+        words, stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True
+    )
+    # Linux shares the processors among sessions. Outside, each master, agent and container has its own, so the
+    # machine gets the weight of about ten. Source: sched(7).
+    autogroup = Path(f"/proc/{kernel.pid}/autogroup")
+    if os.geteuid() == 0 and autogroup.exists():
+        autogroup.write_text("-10")
+    return kernel
 
 
 @contextmanager
@@ -110,9 +127,7 @@ class Machine:
         )
         # Source: systemd.system-credentials(7).
         key = base64.b64encode((self.folder / "key.pub").read_bytes()).decode()
-        words = [
-            *self.enter_network,
-            *kernel_command(self.folder, self._memory),
+        options = [
             f"ubd0={self.folder}/changes,{self._image}/disk",
             *([f"ubd1r={self._disk}"] if self._disk else []),
             "root=/dev/ubda",
@@ -122,12 +137,8 @@ class Machine:
             f"systemd.set_credential_binary=ssh.authorized_keys.root:{key}",
             *self.kernel_options,
         ]
-        # In a session of its own, the kernel outlives a Ctrl-C, so that the caller can still fetch logs. Linux
-        # also shares the processors among sessions, so each machine gets its own share.
         with (self.folder / "console").open("ab") as console:
-            self._kernel = subprocess.Popen(
-                words, stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True
-            )
+            self._kernel = start_kernel(self.folder, self._memory, options, console, self.enter_network)
 
     def reboot(self) -> None:
         """Returns when root can log in again."""

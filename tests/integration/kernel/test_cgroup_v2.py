@@ -28,5 +28,14 @@ _SELECTIONS = {
 def test_it_holds_under_cgroup_v2(subject, tmp_path, monkeypatch):
     monkeypatch.chdir(ROOT)
     # With CI set, a skipped test fails the run.
-    pytest_words = ["env", "CI=true", sys.executable, "-m", "pytest", "-q", "-pno:cacheprovider"]
+    pytest_words = [
+        "env",
+        "CI=true",
+        sys.executable,
+        "-m",
+        "pytest",
+        "-q",
+        "--color=no",
+        "-pno:cacheprovider",
+    ]
     assert run_in_guest([*pytest_words, "--files-at-once=1", *_SELECTIONS[subject]], tmp_path) == 0
