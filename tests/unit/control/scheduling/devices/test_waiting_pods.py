@@ -116,17 +116,21 @@ async def test_an_allocation_whose_binding_fails_is_given_up_and_made_again(
     assert await cluster.nodes() == ["a"]
 
 
-async def test_no_timeout_of_binding_conditions_passes_unnoticed(cluster: Cluster) -> None:
-    names = [f"p{at}" for at in range(4)]
-    await cluster.create(slice_of("a", *(device(name, CONDITIONS) for name in names)))
-    for name in names:
-        await cluster.create(claim(name), pod_using(name, name))
-        await asyncio.sleep(1)
-    for _ in range(5):
-        await asyncio.sleep(BINDING_TIMEOUT_SECONDS + 10)
-        now_seconds = cluster.objects.clock.wall_ns() // 10**9
-        for each in await cluster.claims():
-            assert now_seconds - each.status.allocation.allocationTimestamp.seconds < 60
+async def test_a_timeout_that_passes_during_an_attempt_is_noticed(cluster: Cluster) -> None:
+    await cluster.create(slice_of("a", device("d", CONDITIONS)), claim("c"), pod_using("p", "c"))
+    await asyncio.sleep(BINDING_TIMEOUT_SECONDS - 2)
+    record = cluster.events.record
+
+    def record_slowly(obj, type: str, reason: str, message: str) -> None:
+        record(obj, type, reason, message)
+        if reason == "BindingConditionsPending":
+            asyncio.get_running_loop().compute(3)
+
+    cluster.events.record = record_slowly
+    # A change of the claim causes an attempt.
+    await report(cluster, "Other")
+    await asyncio.sleep(1)
+    assert "timed out after 600 s" in unscheduled_message(await cluster.pod("p"))
 
 
 def container(name: str, count: int, resource: str = GPU, **fields) -> dict:
