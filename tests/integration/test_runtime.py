@@ -5,6 +5,7 @@ import contextlib
 import os
 import resource
 import signal
+import socket
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.masters.session.registration import boot_time_ns
+from orchestra_agent.network.kernel.sockets import try_lock_name
 from orchestra_agent.runtime import local
 from orchestra_agent.runtime.contract import (
     CommandStreams,
@@ -488,6 +490,32 @@ async def test_a_frozen_agent_gets_a_death_notice_and_blocks_no_output(tmp_path:
     finally:
         await machine.close()
         server.close()
+
+
+async def test_locks_and_a_held_connection_outlive_the_agent(tmp_path: Path) -> None:
+    name = f"orchestra-test-{os.getpid()}"
+    runtime = await LocalRuntime.open(tmp_path, "host")
+    ours, masters = socket.socketpair()
+    with masters:
+        masters.setblocking(False)
+        with ours:
+            await runtime.hold_connection(ours.fileno)
+        with pytest.raises(BlockingIOError):
+            masters.recv(1)
+        await runtime.hold_connection(lambda: -1)
+        assert await asyncio.get_running_loop().sock_recv(masters, 1) == b""
+    assert await runtime.hold_locks([name], keeps_others=False) == {name}
+    await Machine(runtime, tmp_path).pod("p")
+    await runtime.close(stop=False)
+    assert try_lock_name(name) is None
+    again = await LocalRuntime.open(tmp_path, "host")
+    try:
+        assert await again.hold_locks([], keeps_others=True) == {name}
+        assert await again.hold_locks([], keeps_others=False) == set()
+        with try_lock_name(name):
+            assert await again.hold_locks([name], keeps_others=False) == set()
+    finally:
+        await again.close(stop=True)
 
 
 async def test_an_agent_that_connects_to_a_dying_spawner_starts_another(tmp_path: Path) -> None:

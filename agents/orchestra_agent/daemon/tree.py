@@ -77,6 +77,7 @@ async def start_tree(
     start("exits", partial(reactions.pass_on_exits, parts), restart=False)
     start("lease", parts.lease.run, vital=True)
     start("death-notice", death_notice.run)
+    start("session-holder", death_notice.share_connection)
     start("pulse", death_notice.send_pulses)
     start("name", partial(reactions.stop_if_displaced, parts), vital=True)
 

@@ -57,6 +57,7 @@ from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spaw
 from orchestra_agent.runtime.listening_sockets import OwnSockets
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 from orchestra_agent.runtime.spawner.linux.syscalls import owns_mounts
+from orchestra_agent.runtime.spawner.server import machine_locks
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import replies, request_parts, requests
@@ -87,8 +88,9 @@ class LocalRuntime:
         # False for a spawner of 0.7.0 that could not be upgraded.
         self._knows_views = False
         # Whether the spawner could not be upgraded. One of 0.7.0 holds only TCP sockets for the proxy, and
-        # takes no sockets for DNS.
+        # takes no sockets for DNS, no locks and no pulses.
         self._is_outdated = False
+        self._own_locks: dict[str, int] = {}
         # Is called at the start of each container that needs later calls of `hide`.
         self.on_view: Callable[[], None] = lambda: None
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
@@ -189,6 +191,7 @@ class LocalRuntime:
         await self._client.close(stop=stop)
         close_all(self._root_fds)
         self._root_fds = []
+        machine_locks.hold_only(self._own_locks, [])
 
     @property
     def spawner_pid(self) -> int:
@@ -496,6 +499,9 @@ class LocalRuntime:
 
     async def hold_locks(self, names: Collection[str], keeps_others: bool) -> set[str]:
         """Tries to take locks among the machine's nodes, and returns all that are held. Raises: OSError."""
+        if self._is_outdated:
+            kept = list(self._own_locks) if keeps_others else []
+            return set(machine_locks.hold_only(self._own_locks, [*names, *kept]))
         try:
             reply = await self._client.call("hold_locks", names=list(names), keeps_others=keeps_others)
         except RuntimeFailure as error:
@@ -503,12 +509,15 @@ class LocalRuntime:
         return set(reply["names"])
 
     async def hold_connection(self, fileno: Callable[[], int]) -> None:
+        if self._is_outdated:
+            return
         with socket.socket(fileno=(await self._client.call("hold_connection"))["given"][0]) as holder:
             if (fd := fileno()) >= 0:
                 socket.send_fds(holder, [b"\0"], [fd])
 
     def pulse(self, *, has_session: bool) -> None:
-        self._client.post("pulse", has_session=has_session)
+        if not self._is_outdated:
+            self._client.post("pulse", has_session=has_session)
 
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()

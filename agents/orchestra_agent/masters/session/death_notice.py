@@ -70,16 +70,25 @@ class DeathNoticeUpdater:
         registration = self._session.registration
         # The values from which the spawner's current notice was made.
         current: tuple[str, Sequence[str]] | None = None
-        held_session = 0
         while True:
             seen = registration.version
             if registration.master and (registration.master, self._tls()) != current:
                 current = registration.master, self._tls()
                 await self._set_notice(*current)
-            if registration.sessions != held_session:
-                held_session = registration.sessions
-                await self._runtime.hold_connection(self._session_fileno)
             await registration.wait_for_change(seen)
+
+    async def share_connection(self) -> None:
+        """Keeps the spawner's copy of the session's connection current. It runs until it is cancelled.
+
+        A copy of a connection that the agent has dropped would hide that from the master.
+        """
+        held = None
+        while True:
+            seen = self._session.registration.version
+            if self._session.stub is not held:
+                held = self._session.stub
+                await self._runtime.hold_connection(self._session_fileno)
+            await self._session.registration.wait_for_change(seen)
 
     def _session_fileno(self) -> int:
         stub = self._session.stub
@@ -88,7 +97,7 @@ class DeathNoticeUpdater:
     async def send_pulses(self) -> None:
         """Lets the spawner notice that the agent is frozen. It runs until it is cancelled."""
         while True:
-            self._runtime.pulse(has_session=self._session.connected)
+            self._runtime.pulse(has_session=self._session.is_established)
             await asyncio.sleep(PULSE_S)
 
     async def _set_notice(self, master: str, tls: Sequence[str]) -> None:

@@ -98,6 +98,7 @@ class MasterSession:
             self._on_synced,
         )
         self._connected = False
+        self._stream: SessionStream | None = None
         # For other calls on the session's connection. None while no session is open.
         self.stub: AgentsAsyncStub | None = None
         # Set, and never cleared, once a master has sent its complete snapshot for this node.
@@ -120,6 +121,11 @@ class MasterSession:
     def has_other_masters(self) -> bool:
         """Whether another master is known that could take over from the connected one."""
         return self._masters.has_several_masters
+
+    @property
+    def is_established(self) -> bool:
+        """Whether the leader counts the node as connected."""
+        return self._stream is not None and self._stream.is_established
 
     def reconnect(self) -> None:
         """Drops the stream and its connection, because the machine has lost the IP address that they use."""
@@ -223,7 +229,10 @@ class MasterSession:
             )
         finally:
             self._connected = False
-            self.stub = None
+            self._stream = None
+            if self.stub is not None:
+                self.stub = None
+                self.registration.notify()
             # The master's list of pods whose load the node reports is valid only for this stream.
             if stream is not None and stream.was_asked_for_loads:
                 await self._handler.follow_loads(())
@@ -275,6 +284,7 @@ class MasterSession:
         welcome = first.welcome
         log.info("registered", master=welcome.master or master)
         self._connected = True
+        self._stream = stream
         self.stub = connection.stub
         self.registration.masters = tuple(welcome.masters)
         self.registration.on_welcome(master, int(welcome.lease_ms))

@@ -99,6 +99,8 @@ class SessionStream:
         self._heard_ns = 0
         # The sequence number of the newest batch that may be acknowledged, and of the newest that has been.
         self._sequence_to_ack = self._sequence_acked = 0
+        # The sequence number of the snapshot's last batch, once that has arrived.
+        self._snapshot_sequence = 0
         # The batches that are applied but not yet acknowledged, oldest first. Each has its sequence number,
         # and the task, if any, that ends when the node's Service routing and ingress proxy have applied it.
         self._unacknowledged: deque[tuple[int, asyncio.Task[None] | None]] = deque()
@@ -107,6 +109,11 @@ class SessionStream:
         # or the leader would consider the node down.
         self._tasks_in_call: set[asyncio.Task[object] | None] = set()
         self._has_returned = False
+
+    @property
+    def is_established(self) -> bool:
+        """Whether the snapshot is acknowledged. Only then does the leader count the node as connected."""
+        return self.is_synced and self._sequence_acked >= self._snapshot_sequence
 
     async def register(self, timeout_s: float) -> wire.MasterMessage:
         """Sends the Register message, and returns the answer. Raises: CallError, OSError, EOFError."""
@@ -277,6 +284,7 @@ class SessionStream:
             # `on_synced` resets the back-off for reconnecting. That happens here and not at the Welcome, so
             # that a stream that keeps failing during the snapshot backs off.
             self.is_synced = True
+            self._snapshot_sequence = orders.sequence
             self._context.on_synced()
         self._acknowledge()
 

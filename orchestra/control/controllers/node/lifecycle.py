@@ -130,6 +130,7 @@ class NodeLifecycleReconciler:
             )
         if observed.agent is AgentState.RESTARTING:
             await self._restore_readiness(key)
+            await run_in_batches([partial(self._mark_lease_lost, key, pod) for pod in plan.lease_lost])
         if plan.condition is not None:
             await self._write_condition(key, observed.node, plan.condition)
         if plan.taints is not None:
@@ -183,6 +184,7 @@ class NodeLifecycleReconciler:
             is_long_lease_over=self._context.long_leases.is_over(key),
             has_stopped=connection is not None and connection.stops_pods,
             refusal="" if connection is None else connection.refusal,
+            disconnected_at_ns=None if connection is None else connection.since_ns,
             eviction_grace_ns=self._settings.grace_ms * NS_PER_MS,
             disruption=self._health.disruption,
             lease_ns=self._context.lease_ns_of(key, at_ns or 0),
@@ -233,6 +235,14 @@ class NodeLifecycleReconciler:
         await run_in_batches(
             [partial(restore, pod) for pod in pods if false_losses.was_just_marked_lost(pod, wall_ns)]
         )
+
+    async def _mark_lease_lost(self, key: str, pod: core.Pod) -> None:
+        def change(live: core.Pod) -> bool:
+            # An agent that is back reports its pods itself.
+            state, _ = self._health.agent_state(key, self._clock.monotonic_ns())
+            return state is AgentState.RESTARTING and lifecycle.mark_lease_lost(live, self._clock.wall_ns())
+
+        await unless_gone(self._writes.mutate(key, pod, change, subresource="status"))
 
     async def _write_condition(self, key: str, node: core.Node, condition: core.NodeCondition) -> None:
         before = lifecycle.ready_condition(node)

@@ -97,7 +97,7 @@ def faults(cluster: SitesCluster, layout: RandomLayout, pod_ips: dict[str, list[
     return found
 
 
-@pytest.mark.parametrize("seed", exhaustive_except(seeds(6), seeds(6, 8)))
+@pytest.mark.parametrize("seed", exhaustive_except(seeds(8), seeds(6, 8)))
 def test_each_pair_of_pods_connects_or_doctor_says_why(seed: int, tmp_path: Path):
     layout = random_layout(seed)
     print(layout)

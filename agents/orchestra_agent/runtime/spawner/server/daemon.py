@@ -190,6 +190,9 @@ class Spawner(state.Serializable):
         self._watchdog.update(deadlines)
 
     def _check_deadlines(self) -> None:
+        if min(self._pulse.timeouts(time.monotonic()), default=1) <= 0:
+            # Pulses may be waiting, if it was the spawner that has been held up.
+            self._poller.wait(0)
         now = time.monotonic()
         if 0 < self._death_notice.due <= now:
             self._death_notice.send(agent_is_back=self._agent.is_connected)
@@ -512,6 +515,9 @@ class Spawner(state.Serializable):
 
         Raises: OSError, TypeError.
         """
+        if "netd" not in request["program"]:
+            # Release 0.7.0 would never free them, and its agent takes them itself.
+            machine_locks.hold_only(self._machine_locks, [])
         self._forker.undo_preparation()
         self._watchdog.end()
         self._stale_mounts.close()

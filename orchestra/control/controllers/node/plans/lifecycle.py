@@ -32,7 +32,14 @@ from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.nodes.reboots import is_rebooting
 from orchestra.objects.pods.admission import default_tolerations
 from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
-from orchestra.objects.pods.fencing import LEASE_MS, is_fenced, needs_lease, needs_long_lease, safe_after_ns
+from orchestra.objects.pods.fencing import (
+    LEASE_LOST,
+    LEASE_MS,
+    is_fenced,
+    needs_lease,
+    needs_long_lease,
+    safe_after_ns,
+)
 from orchestra.objects.pods.readiness import (
     AGENT_TOO_OLD,
     SITE_CUT_OFF,
@@ -139,6 +146,8 @@ class NodeObserved:
     has_stopped: bool = False
     # In the state RESTARTING: why the agent is refused as too old, or "".
     refusal: str = ""
+    # In the state RESTARTING: when its last session ended. No lease has been renewed since.
+    disconnected_at_ns: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,6 +171,8 @@ class NodePlan:
     taints: tuple[core.Taint, ...] | None = None
     # The pods whose Ready condition becomes False.
     unready: tuple[core.Pod, ...] = ()
+    # The ready pods that the spawner has stopped, because their lease ran out while the agent was away.
+    lease_lost: tuple[core.Pod, ...] = ()
     # The pods to mark as replaceable, which also makes them unready.
     replaceable: tuple[core.Pod, ...] = ()
     evict: tuple[Eviction, ...] = ()
@@ -206,7 +217,7 @@ def needs_pods(node: core.Node, agent: AgentState) -> bool:
     The caller skips fetching the pods otherwise, because decoding them from the informer's cache is slow.
     """
     is_tainted = any(taint.effect == NO_EXECUTE for taint in node.spec.taints)
-    return is_tainted or agent in (AgentState.LOST, AgentState.SHUTTING_DOWN)
+    return is_tainted or agent in (AgentState.LOST, AgentState.SHUTTING_DOWN, AgentState.RESTARTING)
 
 
 def plan(observed: NodeObserved, now_ns: int, wall_ns: int) -> NodePlan:
@@ -214,7 +225,8 @@ def plan(observed: NodeObserved, now_ns: int, wall_ns: int) -> NodePlan:
     evictions = _evictions(observed, now_ns)
     marks = _replaceable(observed, now_ns)
     times_ns = [observed.awaited_until_ns, observed.held_until_ns, _ready_until_ns(observed)]
-    times_ns += [at_ns for at_ns, _ in (*evictions, *marks)]
+    lease_ends = _lease_ends(observed)
+    times_ns += [at_ns for at_ns, _ in (*evictions, *marks, *lease_ends)]
     evict = tuple(each for at_ns, each in evictions if at_ns <= now_ns)
     evicted = {each.pod.metadata.uid for each in evict}
     written_soon: set[str] = set()
@@ -229,6 +241,7 @@ def plan(observed: NodeObserved, now_ns: int, wall_ns: int) -> NodePlan:
         condition=_condition(observed, wall_ns),
         taints=_taints(observed, wall_ns),
         unready=tuple(pod for pod in _unready(observed, now_ns) if pod.metadata.uid not in written_soon),
+        lease_lost=tuple(pod for at_ns, pod in lease_ends if at_ns <= now_ns),
         replaceable=tuple(pod for at_ns, pod in marks if at_ns <= now_ns and pod.metadata.uid not in evicted),
         evict=evict,
         requeue_at_ns=min((at for at in times_ns if at is not None and at > now_ns), default=None),
@@ -331,6 +344,26 @@ def _unready(observed: NodeObserved, now_ns: int) -> tuple[core.Pod, ...]:
     if observed.held_until_ns is not None:
         return tuple(pod for pod in observed.pods if not is_finished(pod) and not is_marked_cut_off(pod))
     return tuple(pod for pod in observed.pods if needs_lost_mark(pod, observed.policies[pod.metadata.uid]))
+
+
+def _lease_ends(observed: NodeObserved) -> list[tuple[int, core.Pod]]:
+    """Returns the ready pods with the short lease of an absent agent, each with the end of that lease."""
+    if observed.agent is not AgentState.RESTARTING or observed.disconnected_at_ns is None:
+        return []
+    at_ns = observed.disconnected_at_ns + observed.lease_ns
+    return [(at_ns, pod) for pod in observed.pods if needs_lease(pod) and is_ready(pod)]
+
+
+def mark_lease_lost(pod: core.Pod, wall_ns: int) -> bool:
+    """Makes a pod of `NodePlan.lease_lost` not ready. Returns whether it has changed."""
+    ready = next((each for each in pod.status.conditions if each.type == READY), None)
+    if ready is None or ready.status != "True":
+        return False
+    ready.status = "False"
+    ready.reason = LEASE_LOST
+    ready.message = f"its lease has run out while the agent of node {pod.spec.nodeName} is away"
+    ready.lastTransitionTime.CopyFrom(time_from_ns(wall_ns))
+    return True
 
 
 def needs_lost_mark(pod: core.Pod, policy: FailoverPolicy) -> bool:

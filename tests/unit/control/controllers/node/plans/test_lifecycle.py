@@ -229,6 +229,18 @@ def test_a_restarting_or_awaited_agent_keeps_its_pods() -> None:
         assert (plan.unready, plan.evict, plan.requeue_at_ns) == ((), (), 20 * S)
 
 
+def test_a_pod_is_not_ready_once_its_lease_has_run_out_without_an_agent() -> None:
+    leased = pod("leased")
+    leased.metadata.annotations["orchestra.dev/at-most-one"] = "true"
+    observed = observe(AgentState.RESTARTING, pod(), leased, awaited=70 * S)
+    observed = replace(observed, disconnected_at_ns=10 * S, lease_ns=30 * S)
+    assert (planned(observed, 39 * S).lease_lost, planned(observed, 39 * S).requeue_at_ns) == ((), 40 * S)
+    assert planned(observed, 40 * S).lease_lost == (leased,)
+    assert planned(replace(observed, agent=AgentState.CONNECTED), 40 * S).lease_lost == ()
+    assert plans.mark_lease_lost(leased, WALL)
+    assert (planned(observed, 40 * S).lease_lost, planned(observed, 40 * S).evict) == ((), ())
+
+
 def test_a_disrupted_cluster_evicts_one_node_after_another() -> None:
     waiting = observe(AgentState.LOST, pod(), disruption=Disruption.PARTIAL, turn=25 * S)
     assert planned(waiting, 24 * S).evict == ()
