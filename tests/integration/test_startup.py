@@ -30,7 +30,7 @@ sys.exit(code)
 _MESH_AGENT = """
 import orchestra_agent.features.mesh.wireguard.kernel, orchestra_agent.main, orchestra_agent.features.mesh.sites
 import orchestra_agent.features.mesh.node_mesh, orchestra_agent.network.routing.paths.checks
-import orchestra_agent.network.dns.responder, orchestra_agent.network.dns.server, orchestra_agent.pods.worker, uvloop
+import orchestra_agent.network.netd.link, orchestra_agent.pods.worker, uvloop
 """
 _UNUSED_LIBRARIES = {
     "aiohttp",
@@ -146,4 +146,13 @@ def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
         "orchestra.pb.storage_v1_csi_pb2",
     }
     assert loaded & unused == set()
-    assert count_own(loaded) <= 402
+    assert count_own(loaded) <= 392
+
+
+def test_netd_loads_no_grpc_and_nothing_of_pods() -> None:
+    loaded = loaded_by(
+        "import orchestra_agent.daemon.netd, orchestra_agent.network.netd.dns_part, "
+        "orchestra_agent.network.dns.responder, orchestra_agent.network.netd.proxy_part"
+    )
+    assert loaded & {"orchestra.aio.rpc", "orchestra_agent.pods", "orchestra_agent.runtime.local"} == set()
+    assert count_own(loaded) <= 128

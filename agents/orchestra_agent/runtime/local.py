@@ -57,7 +57,6 @@ from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spaw
 from orchestra_agent.runtime.listening_sockets import OwnSockets
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 from orchestra_agent.runtime.spawner.linux.syscalls import owns_mounts
-from orchestra_agent.runtime.spawner.server import machine_locks
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import replies, request_parts, requests
@@ -191,7 +190,8 @@ class LocalRuntime:
         await self._client.close(stop=stop)
         close_all(self._root_fds)
         self._root_fds = []
-        machine_locks.hold_only(self._own_locks, [])
+        close_all(self._own_locks.values())
+        self._own_locks = {}
 
     @property
     def spawner_pid(self) -> int:
@@ -500,6 +500,8 @@ class LocalRuntime:
     async def hold_locks(self, names: Collection[str], keeps_others: bool) -> set[str]:
         """Tries to take locks among the machine's nodes, and returns all that are held. Raises: OSError."""
         if self._is_outdated:
+            from orchestra_agent.runtime.spawner.server import machine_locks
+
             kept = list(self._own_locks) if keeps_others else []
             return set(machine_locks.hold_only(self._own_locks, [*names, *kept]))
         try:

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, LongStepPacer, compute_in_thread_if
 from orchestra.apiserver.admission.attributes import Attributes, Json, internal_error
-from orchestra.apiserver.admission.webhooks import advice, reviews
+from orchestra.apiserver.admission.webhooks import reviews
 from orchestra.apiserver.admission.webhooks.hooks import Hook, HookKey, WebhookIndex
 from orchestra.apiserver.extension_client import ExtensionClient, FailureCause, RemoteError
 from orchestra.base.errors import ApiError
@@ -193,6 +193,8 @@ def audit_key(prefix: str, hook: Hook, round_: int) -> str:
 
 
 def _call_failed_error(hook: Hook, failure: CallFailure) -> ApiError:
+    from orchestra.apiserver.admission.webhooks import advice
+
     remedy = advice.remedy(hook, failure.why)
     return internal_error(
         f'failed calling webhook "{hook.name}": {failure.message.rstrip(".")}. '

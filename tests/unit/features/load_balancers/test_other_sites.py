@@ -3,7 +3,7 @@
 from ipaddress import ip_address, ip_network
 
 from orchestra.pb.agent_v1_pb2 import NodeNetwork
-from orchestra_agent.features.load_balancers.announcer import other_sites
+from orchestra_agent.features.load_balancers.sites import other_sites
 
 LAN = ip_network("192.168.1.0/24")
 
