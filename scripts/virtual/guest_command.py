@@ -39,6 +39,7 @@ stty -onlcr
 dmesg --console-level crit
 cd {directory}
 set +e
+({wake_disks}) &
 {command} </dev/null
 echo $? | dd of=/dev/ubdb conv=fsync status=none
 echo o >/proc/sysrq-trigger
@@ -60,6 +61,7 @@ def run_in_guest(command: Sequence[str], folder: Path) -> int:
     }
     script = _INIT.format(
         variables=shlex.join(f"{name}={value}" for name, value in variables.items()),
+        wake_disks=image.WAKE_DISKS,
         directory=shlex.quote(os.getcwd()),
         command=shlex.join(command),
     )

@@ -15,12 +15,22 @@ from scripts.installer.programs import TOOLS
 SUITE = "trixie"
 # The kernel configures the network and has no modules, so the system needs no udev and no network manager.
 PACKAGES = "systemd-sysv,dbus,openssh-server,python3,nftables,iproute2,procps,kmod"
+# Linux 7.2 can lose the interrupt that all disks share when others arrive at the same time. A disk with a full
+# queue then hangs, until any disk completes a request. So this script of bash reads an idle disk each second.
+WAKE_DISKS = "exec 3<> <(:); while :; do read -n 1 </dev/ubdc; read -t 1 -u 3; done"
+_WAKE_DISKS_UNIT = f"""[Unit]
+DefaultDependencies=no
+[Service]
+ExecStart=bash -c '{WAKE_DISKS}'
+"""
 FILES = {
+    "etc/systemd/system/wake-disks.service": _WAKE_DISKS_UNIT,
     "etc/hostname": "debian\n",
     "etc/hosts": "127.0.0.1 localhost\n127.0.1.1 debian\n",
     "etc/resolv.conf": "",
 }
 HOOKS = (
+    'cd "$1/etc/systemd/system" && mkdir -p sysinit.target.wants && ln -s ../wake-disks.service sysinit.target.wants',
     'chroot "$1" systemctl mask timers.target getty.target modprobe@.service',
     'cd "$1/usr/lib/systemd/system-generators" && rm ./*',
 )

@@ -42,12 +42,13 @@ def start_kernel(
     through: Sequence[str] = (),
 ) -> subprocess.Popen[bytes]:
     """Boots the kernel, with its console on standard output by default. `through` is a command that runs it."""
-    # With a second processor, Linux 7.2 loses interrupts of its disks, which then hang. Each system call of
-    # the guest wakes the kernel's process, and that is cheapest on the same core.
+    # `image.WAKE_DISKS` reads this disk.
+    (folder / "idle").write_bytes(b"\n" * 4096)
+    # Each system call of the guest wakes the kernel's process, which is cheapest on the same core.
     words = [
         *through, "taskset", "--cpu-list", str(next(_CORES)), str(KERNEL), "ncpus=1", f"mem={memory}", "seccomp=on",
         f"uml_dir={folder}", "con=null", "ssl=null", "con0=null,fd:1", "quiet",
-        "dummy.numdummies=0", "ifb.numifbs=0", *options,
+        "dummy.numdummies=0", "ifb.numifbs=0", f"ubd2r={folder}/idle", *options,
     ]  # fmt: skip
     # In a session of its own, the kernel outlives a Ctrl-C, so that the caller can still fetch logs.
     kernel = subprocess.Popen(
