@@ -171,6 +171,11 @@ class PodWorker(MessageActor[Message]):
     def is_abandoned(self) -> bool:
         return self._status.is_abandoned
 
+    @property
+    def may_write_remotely(self) -> bool:
+        """Whether storage that other nodes can mount too may still get writes of this pod."""
+        return self._volumes.may_write_remotely(is_released=self.state.stage is Stage.CLOSED)
+
     def abandon(self) -> None:
         """Reports a deleted pod as finished before its clean-up. None of its code may ever run again."""
         log.warning("a deleted pod has stopped, but its clean-up waits for a failed disk", pod=self.title)

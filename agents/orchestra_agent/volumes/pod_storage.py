@@ -44,11 +44,18 @@ class PodStorage:
         self._persistent = PersistentVolumes(pod, directory, access, spawner_root)
         self._csi = csi
         self._drbd = access.drbd
+        self._has_unmount_failed = False
 
     @property
     def has_csi_volumes(self) -> bool:
         """Whether a CSI driver provides one of the volumes. This is known once `provide` has succeeded."""
         return bool(self._persistent.csi_sources())
+
+    def may_write_remotely(self, pod: core.Pod, *, is_released: bool) -> bool:
+        """Whether an NFS or CSI volume may still be mounted, and so flush writes even of a killed pod."""
+        if (csi := actor_of(self._csi)) is not None and csi.has_volumes(pod.metadata.uid):
+            return True
+        return self._persistent.may_use_nfs() and (self._has_unmount_failed or not is_released)
 
     async def provide(self, pod: core.Pod, node: str) -> None:
         """Sets up the volumes, but only checks those of CSI drivers. Raises: VolumeFailure, NotKnownYet."""
@@ -100,6 +107,7 @@ class PodStorage:
         try:
             await asyncio.to_thread(self._persistent.unmount)
         except OSError as error:
+            self._has_unmount_failed = True
             log.warning("cannot unmount a pod's volume", pod=pod.metadata.name, why=error)
         if (csi := actor_of(self._csi)) is not None:
             csi.release(pod)

@@ -457,6 +457,11 @@ class PodVolumes:
         if self._storage is not None:
             await self._storage.release(self.pod)
 
+    def may_write_remotely(self, *, is_released: bool) -> bool:
+        """Whether an NFS or CSI volume may still be mounted. `is_released`: `release` has returned."""
+        storage = self._storage
+        return storage is not None and storage.may_write_remotely(self.pod, is_released=is_released)
+
     async def wait_until_unpublished(self) -> None:
         """Waits until the CSI drivers have unpublished the volumes. Call it after `release`."""
         if self._storage is not None:

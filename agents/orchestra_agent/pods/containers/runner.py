@@ -79,6 +79,8 @@ log = get_logger("agent.pod")
 
 # The timeout of a postStart hook.
 _HOOK_MAX_S = 3600.0
+# How long an exit waits for its termination message. The pod's worker handles nothing else meanwhile.
+_MESSAGE_READ_MAX_S = 10.0
 
 
 class ContainerRunner:
@@ -424,7 +426,13 @@ class ContainerRunner:
     async def with_termination_message(self, exited: events.Exited) -> events.Exited:
         """Returns the exit event with the container's termination message added."""
         container = self.manifest_of(exited.container)
-        return await in_daemon_thread(partial(with_termination_message, exited, container, self._directory))
+        read = partial(with_termination_message, exited, container, self._directory)
+        try:
+            async with asyncio.timeout(_MESSAGE_READ_MAX_S):
+                return await in_daemon_thread(read)
+        except TimeoutError:
+            log.warning("the disk withholds a termination message", pod=self.pod.metadata.name)
+            return exited
 
     async def delete_layer(self, exited: events.Exited) -> None:
         """Deletes the writable layer of a run that has ended."""

@@ -3,6 +3,9 @@
 The usual removal may never end then: a process that waits for the disk cannot exit, the spawner may wait for
 it too, and the pod's files cannot be removed. So after the grace period, the pod is reported as finished as
 soon as it can never run again. Its worker cleans up when the disk is back.
+
+The kernel may still flush a killed pod's writes to an NFS or CSI volume, which its successor would mount too.
+Such a pod stays until that volume is unmounted.
 """
 
 import asyncio
@@ -28,7 +31,9 @@ async def release_deleted_pods(disks: DiskMonitor, registry: PodRegistry) -> Non
         for worker in registry:
             is_due = is_grace_over(worker.state, worker.context.clock.monotonic_ns())
             is_deleted = worker.pod.metadata.HasField("deletionTimestamp")
-            if is_due and is_deleted and not worker.is_abandoned and await _stop_for_good(worker):
+            if not is_due or not is_deleted or worker.is_abandoned:
+                continue
+            if await _stop_for_good(worker) and not worker.may_write_remotely:
                 worker.abandon()
         await asyncio.sleep(_CHECK_SECONDS)
 

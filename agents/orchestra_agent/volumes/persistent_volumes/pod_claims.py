@@ -158,6 +158,17 @@ class PersistentVolumes:
                 sources[volume.name] = bound
         return sources
 
+    def may_use_nfs(self) -> bool:
+        """Whether a volume is an NFS export, or a claim whose volume is unknown."""
+        pod = self._pod
+        bound = (
+            self._bound.get(claim) or self._catalog.volume_of(pod.metadata.namespace, claim)
+            for claim in volumes.claim_names(pod)
+        )
+        return any(each.volumeSource.HasField("nfs") for each in pod.spec.volumes) or any(
+            each is None or each.spec.persistentVolumeSource.HasField("nfs") for each in bound
+        )
+
     def record_format_events(self) -> None:
         """Records an event for each device that `provide` has formatted."""
         while self._formatted:

@@ -174,9 +174,9 @@ class VolumeCopiesReconciler:
                 self._recorder.record(subject, "Warning", "NoFailover", f"The volume cannot fail over: {why}")
         if volumes.MOVED_TO_CLASS in stored:
             await self._pass_on_class(key, observed.volume)
-        if not why or observed.is_connected(observed.node):
+        if observed.is_connected(observed.node) or not (why or observed.has_failed_disk(observed.node)):
             return DONE
-        # The volume's node is disconnected, and a failover may become possible when pods on another node end
+        # The volume's node is lost. A failover may become overdue, or possible when pods on another node end
         # and free their resources. `_pod_changed` ignores those pods, so poll.
         self.queue.add(observed.volume.metadata.name)
         return ReconcileResult(_RECHECK_NS)

@@ -346,6 +346,38 @@ async def test_a_failed_disk_that_stops_no_pod(site, class_, folders, seconds):
     assert not await site.is_deleted("db")
 
 
+async def test_a_pod_that_ends_before_its_disk_counts_as_failed_still_fails_over(site):
+    await running(site, a="twice")
+    site.refusals = {("a", "copy"): "Input/output error"}
+    await site.remove("db")
+    await site.pod("db", "", "a")
+    assert await site.note("a", REPLICA_STATE) == "owed"
+    await site.fail_disks("n1", "volumes")
+    await asyncio.sleep(110)
+    assert (await site.places("a"), await site.note("a", NO_FAILOVER)) == ({"n1"}, "")
+    await asyncio.sleep(15)
+    assert await site.places("a") != {"n1"}
+
+
+@pytest.mark.parametrize("recovers", [False, True])
+async def test_a_failover_holds_the_volume_and_names_the_pod_that_it_waits_for(site, recovers):
+    await running(site, a="twice")
+    await site.fail_disks("n1", "volumes")
+    await asyncio.sleep(125)
+    assert await site.note("a", volumes.HOLD)
+    assert not await site.note("a", NO_FAILOVER)
+    await asyncio.sleep(60)
+    assert 'not confirmed that pod "db" has stopped' in await site.note("a", NO_FAILOVER)
+    await site.remove("db")
+    await asyncio.sleep(LONG)
+    assert await site.note("a", volumes.HOLD), "the replacement must not be scheduled to the failed disk"
+    if recovers:
+        await site.fail_disks("n1", "")
+    await site.pod("db", "", "a", tolerations=[{"operator": "Exists"}])
+    assert (await site.places("a") == {"n1"}) == recovers
+    assert (await site.note("a", volumes.HOLD), await site.note("a", NO_FAILOVER)) == ("", "")
+
+
 async def test_a_replica_on_a_failed_disk_is_reported_and_replaced(site):
     await running(site, a="twice")
     (node,) = await site.replicas("a")

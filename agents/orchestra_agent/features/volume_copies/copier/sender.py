@@ -53,8 +53,11 @@ def send_tree(frames: FrameStream, root: Path, cache_file: Path, policy: CopyPol
     `cache_file` caches the block hashes of the files in `root`. Raises: OrchestraError, OSError.
     """
     file_system = read_file_system(str(root), None)
+    is_stopped = file_system is not None and file_system.is_stopped
+    if is_stopped and policy.needs_sound_source:
+        raise OrchestraError("the volume's file system has failed, so the replica is kept as it is")
     hash_cache = tree.load_hashes(cache_file)
-    sender = _Sender(frames, root, hash_cache, policy)
+    sender = _Sender(frames, root, hash_cache, policy, is_stopped=is_stopped)
     sender.check_space()
     if policy.pause is None:
         result = CopyResult()
@@ -70,7 +73,7 @@ def send_tree(frames: FrameStream, root: Path, cache_file: Path, policy: CopyPol
         raise OrchestraError("the volume's file system has failed, so the copy may be incomplete")
     checksum = tree.checksum(sender.receiver_tree)
     frames.send(end=checksum)
-    if sender.hash_cache != hash_cache:
+    if sender.hash_cache != hash_cache and not is_stopped:
         tree.save_hashes(cache_file, sender.hash_cache)
     if frames.receive().end != checksum:
         raise OrchestraError("the copy has another checksum than the volume")
@@ -84,7 +87,13 @@ class _Sender:
     """Sends the differences between a tree and the receiver's copy of it. It is a `rounds.Copy`."""
 
     def __init__(
-        self, frames: FrameStream, root: Path, hash_cache: dict[str, bytes], policy: CopyPolicy
+        self,
+        frames: FrameStream,
+        root: Path,
+        hash_cache: dict[str, bytes],
+        policy: CopyPolicy,
+        *,
+        is_stopped: bool,
     ) -> None:
         self._frames = frames
         self._walk = partial(tree.walk, root, policy.is_excluded)
@@ -92,7 +101,8 @@ class _Sender:
         # (offset, digest) of each block, in the format BLOCK_HASH.
         self.hash_cache = hash_cache
         # False if a write may leave a file's timestamps unchanged. No file then counts as settled.
-        self._times_show_all_writes = times_show_all_writes(root)
+        # Settling takes a sync, which fails on a stopped file system.
+        self._times_show_all_writes = not is_stopped and times_show_all_writes(root)
         self._hash_by_fingerprint: dict[bytes, bytes] = {}
         # The bytes of all blocks that were sent.
         self.sent = 0

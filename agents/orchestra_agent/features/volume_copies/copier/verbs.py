@@ -110,6 +110,7 @@ def copy_policy(command: CopyCommand, pause: Pause | None) -> CopyPolicy:
         command.max_pause_seconds if has_limit else DEFAULT_MAX_PAUSE_SECONDS,
         # A doubtful backup is better than none, but a doubtful replica would replace a good one.
         allows_inconsistency=is_backup,
+        needs_sound_source=command.is_replication,
         # The restore of a single path works inside the volume.
         excludes=[*command.excludes, f"/{WORK_SUFFIX}"] if is_backup else list(command.excludes),
     )

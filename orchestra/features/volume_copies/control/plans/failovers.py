@@ -3,7 +3,7 @@
 A failover discards the writes since the last copy, so it happens only if all of these hold:
 
 - The replica's state is not `OWED`. In that state the pods have stopped gracefully, but their last writes are
-  not copied yet.
+  not copied yet. A failed disk is the exception, since that copy can never come.
 - A pod needs the volume, and none of the pods that use it is still bound to the lost node.
 - The pod can run on the new node with all its claims. So the volume's whole colocation group goes to one
   node.
@@ -13,14 +13,15 @@ It waits until the node counts as dead, unless the node has been drained: then n
 If the node is lost only because of its disk, no eviction removes the pods. They are deleted here once nothing
 else prevents the failover, and their agent lets them leave the API when they have certainly stopped.
 
-A failover is a task that starts directly in the last stage, INSTALLING, in which the replica becomes the
-volume's data. During that stage the volume is on hold, so that no pod starts with it.
+A failover is a task. In its stage INSTALLING, the replica becomes the volume's data. The stage STOPPING comes
+first only if pods must be deleted. In both the volume is on hold, so that no pod is scheduled with it.
 """
 
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.features.volume_copies.control.plans import tasks
 from orchestra.features.volume_copies.control.plans.model import (
@@ -39,45 +40,45 @@ from orchestra.objects.volumes import HOLD, links
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, Cleanup, Copies, Task
 from orchestra.objects.volumes.failover_readiness import OWED, WHOLE, claim_of
+from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
 # The key under which `VolumeObserved.failures` counts the failures of copying a replica to another node.
 _RELOCATION_FAILURE_KEY: Final = "relocation"
+# A failover that is this late says what it waits for.
+_OVERDUE_NS: Final = 30 * NS_PER_SECOND
 
 
 def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the next step towards a failover, if one is due."""
-    lost_since_ns = observed.lost_since_ns(observed.node)
-    if lost_since_ns is None or not _needs_failover(observed):
+    if observed.is_connected(observed.node) or not _needs_failover(observed):
         return Wait()
     node, _ = _target(observed)
     if not node:
         return Wait()
     members = members_on_same_node(observed)
-    # A lost node may only be cut off, and still run the pods. By this time, the node has been lost for the
-    # `failoverSeconds` of the volume's StorageClass, and its agent has had time to stop the pods that have
-    # the annotation `orchestra.dev/at-most-one: "true"`.
-    failover_at_ns = max(each.dead_at_ns(observed.node, lost_since_ns) for each in members)
-    if _is_drained(observed, members):
-        # If the agent only reconnects, a handover is tidier. But `compose up` waits just 10 s for a node.
-        failover_at_ns = lost_since_ns + RECONNECT_GRACE_NS // 2
-    if observed.now_ns < failover_at_ns:
-        return Wait(failover_at_ns)
-    if bound := [pod for pod in observed.group.pods if pod.spec.nodeName == observed.node]:
+    if observed.now_ns < (due_ns := _due_ns(observed)):
+        return Wait(due_ns)
+    copies = observed.copies()
+    task_id = observed.volume.metadata.resourceVersion
+    if bound := _bound_pods(observed):
+        if not is_stopping_pods(copies.task):
+            # Without the hold, the replacement of a pod that tolerates the node's taint would return to it.
+            ended = _end_other_task(observed)
+            ended.copies.task = Task(id=task_id, verb=record.FAILOVER, node=node, stage=record.STOPPING)
+            return ended
         running = [pod for pod in bound if not is_deleting(pod)]
         return DeletePods(running, has_disk_failed=True) if running else Wait()
-    copies = observed.copies()
+    if _why_waiting(observed):
+        return Wait()
     assert copies.replica is not None
     if copies.replica.node != node:
         return _relocate_replica(observed, copies, node)
     if any(_replica_node(each) != node for each in members):
         # Wait until the replicas of the other volumes have reached that node too.
         return Wait()
-    # `give_up` marks an unfinished task as failed, which would end the volume's hold. Its result goes into
-    # the same write that begins the failover, so that no pod can start in between.
-    ended = tasks.give_up(observed, f'node "{observed.node}" is lost') if copies.task else Write(copies)
+    ended = _end_other_task(observed)
     when = format_seconds(copies.replica.time)
-    task_id = observed.volume.metadata.resourceVersion
     task = Task(id=task_id, verb=record.FAILOVER, node=node, summary=f"as of {when}")
     loss = "has all that was written"
     notice = ""
@@ -95,6 +96,56 @@ def plan(observed: VolumeObserved) -> CopyStep:
     return replace(tasks.begin_install(ended.copies, task), events=events, notice=notice)
 
 
+def is_stopping_pods(task: Task | None) -> bool:
+    """Whether a task is a failover that has not begun to install the replica."""
+    return task is not None and (task.verb, task.stage) == (record.FAILOVER, record.STOPPING)
+
+
+def plan_hold(observed: VolumeObserved, copies: Copies) -> CopyStep:
+    """Ends a failover in the stage STOPPING if it is no longer needed or possible."""
+    assert copies.task is not None
+    if copies.task.cancelled or observed.is_connected(observed.node) or not _target(observed)[0]:
+        return Write(replace(copies, task=None))
+    return Wait()
+
+
+def _end_other_task(observed: VolumeObserved) -> Write:
+    """The caller adds its own task to this write, so that no pod can start in between."""
+    copies = observed.copies()
+    if copies.task is None or is_stopping_pods(copies.task):
+        return Write(copies)
+    return tasks.give_up(observed, f'node "{observed.node}" is lost')
+
+
+def _due_ns(observed: VolumeObserved) -> int:
+    """Returns the time for the failover of a volume whose node is lost."""
+    lost_since_ns = observed.lost_since_ns(observed.node)
+    assert lost_since_ns is not None
+    members = members_on_same_node(observed)
+    if _is_drained(observed, members):
+        # If the agent only reconnects, a handover is tidier. But `compose up` waits just 10 s for a node.
+        return lost_since_ns + RECONNECT_GRACE_NS // 2
+    # A lost node may only be cut off, and still run the pods. By this time, the node has been lost for the
+    # `failoverSeconds` of the volume's StorageClass, and its agent has had time to stop the pods that have
+    # the annotation `orchestra.dev/at-most-one: "true"`.
+    return max(each.dead_at_ns(observed.node, lost_since_ns) for each in members)
+
+
+def _bound_pods(observed: VolumeObserved) -> list[core.Pod]:
+    return [pod for pod in observed.group.pods if pod.spec.nodeName == observed.node]
+
+
+def _why_waiting(observed: VolumeObserved) -> str:
+    """Returns what the node with the failed disk has yet to do, or ""."""
+    if bound := _bound_pods(observed):
+        name = min(pod.metadata.name for pod in bound)
+        return f'node {observed.node} has not confirmed that pod "{name}" has stopped and left its volumes'
+    for member in members_on_same_node(observed):
+        if member.is_connected(observed.node) and replica_state(member) == OWED:
+            return f"it waits for the final copy of {member.claim}"
+    return ""
+
+
 def _is_drained(observed: VolumeObserved, members: list[VolumeObserved]) -> bool:
     """Whether the volume's node is cordoned or deleted, and no pod has run there since the last copies."""
     nodes = (node for node in observed.nodes() if node.metadata.name == observed.node)
@@ -109,7 +160,8 @@ def why_no_failover(observed: VolumeObserved) -> str:
     node are replicated.
     """
     if not observed.is_connected(observed.node) and _needs_failover(observed):
-        return _target(observed)[1]
+        is_overdue = observed.now_ns >= _due_ns(observed) + _OVERDUE_NS
+        return _target(observed)[1] or (_why_waiting(observed) if is_overdue else "")
     if observed.has_failed_disk(_replica_node(observed)):
         return _why_stuck(observed, observed)
     return next(
@@ -177,7 +229,8 @@ def _why_stuck(observed: VolumeObserved, member: VolumeObserved) -> str:
         return f"{member.claim} has no replica yet"
     if member.has_failed_disk(node):
         return f"node {node}, which has the replica of {member.claim}, has a failed disk"
-    if replica_state(member) == OWED:
+    is_node_away = not member.is_connected(observed.node) and not member.has_failed_disk(observed.node)
+    if is_node_away and replica_state(member) == OWED:
         return (
             f"the pods of {member.claim} or their node were stopped in good order, and the replica may "
             f"lack their last writes. Start node {observed.node}, or give those up: "
@@ -197,6 +250,8 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
     """
     members = members_on_same_node(observed)
     if why := next(filter(None, (_why_stuck(observed, each) for each in members)), ""):
+        return "", why
+    if why := observed.why_pods_must_stay(_bound_pods(observed)):
         return "", why
     return choose_node(observed)
 

@@ -27,6 +27,8 @@ def _relocates(observed: VolumeObserved, task: Task) -> bool:
 def _plan_task(observed: VolumeObserved) -> CopyStep:
     copies = observed.copies()
     task = copies.task
+    if failovers.is_stopping_pods(task):
+        return failovers.plan_hold(observed, copies)
     if task is not None and task.verb in (MOVE, RESTORE, CONVERT, RECLASS):
         if task.stage == ASKED and _relocates(observed, task) and links.why_fixed(observed.volume):
             return tasks.give_up(observed, links.why_fixed(observed.volume))

@@ -128,6 +128,8 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
         # Too many other volumes are being replicated at the moment.
         return Wait(observed.now_ns + NS_PER_SECOND)
     commands = observed.copy_commands(observed.node, DATA_FOLDER, node, COPY_FOLDER)
+    for _, command in commands:
+        command.is_replication = True
     step = RunCopyCommands(
         failure_key=FAILURE_KEY, commands=[commands], on_success=partial(_record_replica, observed, copies)
     )

@@ -6,7 +6,7 @@ A user's request has the stage `ASKED`. Once `admit` has accepted it, it passes 
   a restore copies the snapshot there. A snapshot task consists of this stage only.
 - `STOPPING`: the pods are deleted. A move then copies the changes since the draft.
 - `INSTALLING`: the copy becomes the volume's data on the task's node. Any data that was there is kept as a
-  snapshot. A failover has only this stage, and installs the replica.
+  snapshot. A failover installs the replica, and `failovers` plans what precedes that.
 
 During the last two stages the volume is *on hold*, so that no pod starts with it. A task that removes a
 snapshot has none of these stages: `admit` drops the snapshot from the record, and adds a chore that deletes

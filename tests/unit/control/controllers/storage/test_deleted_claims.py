@@ -16,6 +16,7 @@ from orchestra.objects.findings.deleted_claims import UNDELETE
 from orchestra.objects.findings.missing_data import GoodBackup
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.volumes.copies import CONVERT, Copies, Task, read_copies, write_copies
+from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
 from orchestra.pb import core, meta, storage
 from tests.unit.control.controllers.cluster import World
 from tests.unit.control.controllers.storage.test_missing_data import CLAIM, claim_of_size, provided_claim
@@ -147,3 +148,19 @@ async def test_no_move_or_drain_stops_the_pod(site: Site, deleted: str, during_t
     assert REMEDY in read_copies(await site.volume("a")).ended.message
     assert not (await site.objects.get(*DB)).metadata.HasField("deletionTimestamp")
     assert REMEDY in (await preview(site)).failures[0]
+
+
+@pytest.mark.parametrize("deleted", "ab")
+async def test_no_failover_from_a_failed_disk_stops_the_pod(site: Site, deleted: str) -> None:
+    await running(site, a="twice", b="twice")
+    await site.objects.mutate(
+        PERSISTENT_VOLUME, "", deleted, lambda it: setattr(it.spec, "persistentVolumeReclaimPolicy", "Delete")
+    )
+    await site.objects.mutate(
+        PERSISTENT_VOLUME_CLAIM, "default", deleted, lambda it: it.metadata.finalizers.append("test/held")
+    )
+    await site.objects.delete(PERSISTENT_VOLUME_CLAIM, "default", deleted)
+    await site.fail_disks("n1", "volumes")
+    await asyncio.sleep(300)
+    assert not await site.is_deleted("db")
+    assert REMEDY in await site.note("a", NO_FAILOVER)

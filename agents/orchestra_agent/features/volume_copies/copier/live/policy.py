@@ -23,6 +23,8 @@ class CopyPolicy:
     max_pause_seconds: float = DEFAULT_MAX_PAUSE_SECONDS
     # Whether a copy that may be inconsistent is marked so. Otherwise it fails.
     allows_inconsistency: bool = False
+    # Whether to refuse a file system that had stopped after an error even before the copy.
+    needs_sound_source: bool = False
     # Patterns with `*`, `?` and `**`. They match at any depth, unless they begin with a slash.
     excludes: Sequence[str] = ()
     # Restricts the copy to this file of the root.
