@@ -244,7 +244,8 @@ class Agent:
         """Returns once `stop` is set. Raises: Escalated, or the error of an essential actor."""
         watches = [] if self._denial is None else [self._wait_for_namespaces(self._denial)]
         if self._escalation is not None:
-            watches.append(self._escalation.wait())
+            # A new agent could not start on a failed disk, whereas this one still reports and stops pods.
+            watches.append(self._escalation.wait(self.parts.disk_monitor.is_data_dir_writable))
         try:
             await first_of(
                 *watches,

@@ -12,7 +12,7 @@ import contextlib
 import itertools
 import random
 import weakref
-from collections.abc import Callable, Iterator, Mapping, Sized
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sized
 from contextvars import ContextVar
 from dataclasses import dataclass
 from types import TracebackType
@@ -88,11 +88,15 @@ class Escalation:
             self.why = why
             self._requested.set()
 
-    async def wait(self) -> NoReturn:
-        """Raises Escalated, once for each granted request."""
-        await self._requested.wait()
-        self._requested.clear()
-        raise Escalated(self.why)
+    async def wait(self, is_possible: Callable[[], Awaitable[bool]] | None = None) -> NoReturn:
+        """Raises Escalated, once for each granted request. One that is not possible now does not count."""
+        while True:
+            await self._requested.wait()
+            self._requested.clear()
+            if is_possible is None or await is_possible():
+                raise Escalated(self.why)
+            self._last_at = None
+            self.why = ""
 
 
 class _Child:

@@ -63,3 +63,22 @@ async def test_a_daemon_restarts_itself_once_and_a_node_is_then_not_ready(tmp_pa
             after = await until(lambda: client.get("pods", "default", "stays"), is_ready)
             assert main_of(after).containerID == main_of(before).containerID
             assert agent_log.read_text().count("restarting this process") == 1
+
+
+_STOPPED_WHILE_ESCALATING = """
+import os, signal, sys
+from orchestra.aio.lifetime import run_restarting
+
+async def main(stop, escalation):
+    escalation.request("broken")
+    os.kill(os.getpid(), signal.SIGTERM)
+    await stop.wait()
+    await escalation.wait()
+
+sys.exit("restarted" if "AGAIN" in os.environ else run_restarting(main, {"AGAIN": "1"}, with_parent=False))
+"""
+
+
+async def test_a_daemon_that_is_stopped_during_an_escalation_exits() -> None:
+    process = await asyncio.create_subprocess_exec(sys.executable, "-c", _STOPPED_WHILE_ESCALATING)
+    assert await process.wait() == 0

@@ -190,7 +190,7 @@ class AgentParts:
         self.health = HealthMonitor(
             self.root.status, runtime, self.registry, self._health_changed, self.reporter.node_changed
         )
-        runtime.follow_responsiveness(self._health_changed.set)
+        runtime.follow_responsiveness(self._health_changed.set, lambda: self.disk_monitor.has_data_dir_failed)
         self.node_views = OnDemand(
             partial(features.node_views, settings, runtime, self.registry.pods, self.reporter.node_changed)
         )

@@ -88,6 +88,14 @@ class SpawnerFiles:
         """A second file with the node's tag, which also has a checksum."""
         return self.directory / "spawner.tag.copy"
 
+    def stored_tag(self) -> int | None:
+        """Returns the node's tag, or None if neither file has it. It writes nothing."""
+        copy_words = _read_words(self.tag_copy)
+        if len(copy_words) == 2 and copy_words == _with_checksum(copy_words[0]):
+            return int(copy_words[0])
+        tag_words = _read_words(self.tag)
+        return int(tag_words[0]) if len(tag_words) == 1 and tag_words[0].isdecimal() else None
+
     def node_tag(self) -> int:
         """Returns the node's tag, which is created at the first start. Repairs the files that store it.
 
@@ -95,19 +103,10 @@ class SpawnerFiles:
         plane, which can then tell a restart of this agent from another agent that uses the same node name.
         The tag is therefore stored in two files, and survives damage to either.
         """
-        tag_words = _read_words(self.tag)
-        copy_words = _read_words(self.tag_copy)
-        if len(copy_words) == 2 and copy_words == _with_checksum(copy_words[0]):
-            tag = copy_words[0]
-        elif len(tag_words) == 1 and tag_words[0].isdecimal():
-            tag = tag_words[0]
-        else:
-            tag = str(process_tags.new_node_tag())
-        for path, stored, wanted in (
-            (self.tag, tag_words, [tag]),
-            (self.tag_copy, copy_words, _with_checksum(tag)),
-        ):
-            if stored != wanted:
+        stored = self.stored_tag()
+        tag = str(process_tags.new_node_tag() if stored is None else stored)
+        for path, wanted in ((self.tag, [tag]), (self.tag_copy, _with_checksum(tag))):
+            if _read_words(path) != wanted:
                 partial = self.tag.with_suffix(".partial")
                 partial.write_text(" ".join(wanted))
                 partial.replace(path)

@@ -202,8 +202,11 @@ class LocalRuntime:
     def why_unresponsive(self) -> str:
         return self._client.watch.problem
 
-    def follow_responsiveness(self, on_change: Callable[[], None]) -> None:
+    def follow_responsiveness(
+        self, on_change: Callable[[], None], has_disk_failed: Callable[[], bool]
+    ) -> None:
         self._client.watch.on_change = on_change
+        self._client.watch.has_disk_failed = has_disk_failed
 
     async def ping(self) -> None:
         await self._client.call("version", timeout_s=math.inf)

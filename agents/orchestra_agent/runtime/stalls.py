@@ -31,7 +31,13 @@ class Stall:
     silent_s: int = 0
     # For how long the process has neither run nor waited for a CPU.
     idle_s: int = 0
+    # The part of `silent_s` that a failed disk explains.
+    excused_s: int = 0
     last: ProcessSample | None = None
+
+    def excuse(self) -> None:
+        """Gives the spawner its full time again before it is replaced."""
+        self.excused_s = self.silent_s
 
     def add_second(self, sample: ProcessSample) -> None:
         is_working = sample.state == "R" or (self.last is not None and sample != self.last)
@@ -55,4 +61,4 @@ class Stall:
 
     @property
     def should_replace(self) -> bool:
-        return self.silent_s >= REPLACE_S
+        return self.silent_s - self.excused_s >= REPLACE_S

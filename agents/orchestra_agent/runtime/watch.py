@@ -21,6 +21,8 @@ log = get_logger("agent.runtime")
 PING_INTERVAL_S = 2.0
 # The interval between samples of a silent spawner, each of which is a second to `Stall`.
 SAMPLE_INTERVAL_S = 1.0
+# A write that takes this long has waited for the disk, as the spawner probably has.
+_BLOCKED_WRITE_S = 1.0
 
 
 class SpawnerWatch:
@@ -28,6 +30,8 @@ class SpawnerWatch:
 
     def __init__(self, files: SpawnerFiles, ping: Callable[[], Awaitable[object]]) -> None:
         self._files = files
+        # It is read now, because a stall may be due to the disk.
+        self._node_tag = files.stored_tag()
         self._ping = ping
         self._stall = Stall()
         # Whether the spawner has been unresponsive since the last ping was sent.
@@ -37,6 +41,8 @@ class SpawnerWatch:
         # Why the spawner is unresponsive, or "".
         self.problem = ""
         self.on_change: Callable[[], None] = lambda: None
+        # Whether the data directory's disk has failed, on which a new spawner would do no better.
+        self.has_disk_failed: Callable[[], bool] = lambda: False
         # The event loop's time at which a ping was last overdue.
         self.overdue_at = 0.0
         # Whether the containers are to end anyway, so that an unresponsive spawner is killed at once.
@@ -45,7 +51,7 @@ class SpawnerWatch:
 
     def heard(self) -> None:
         """Notes a message from the spawner, which is then only behind with its work."""
-        self._stall.silent_s = self._stall.idle_s = 0
+        self._stall.silent_s = self._stall.idle_s = self._stall.excused_s = 0
 
     async def run(self) -> None:
         """Returns once it has killed the spawner."""
@@ -65,20 +71,23 @@ class SpawnerWatch:
             await asyncio.sleep(SAMPLE_INTERVAL_S)
             self.overdue_at = asyncio.get_running_loop().time()
             stall.add_second(self._sample())
+            if self.has_disk_failed():
+                stall.excuse()
             if stall.problem:
                 self._was_unresponsive = True
                 self._set_problem(stall.problem)
             if stall.should_continue:
                 log.warning("continuing the stopped spawner", pid=self._pid)
-                process_tags.kill(self._pid, self._files.node_tag(), signal.SIGCONT)
+                self._signal(signal.SIGCONT)
             elif not (stall.should_replace or (self.is_ending and stall.problem)):
                 is_replaceable = False
             elif is_replaceable:
                 self._kill()
                 return
             else:
-                # A disk that hangs may block this for long. The spawner then gets one more interval.
                 is_replaceable = await self._is_replaceable()
+                if asyncio.get_running_loop().time() - self.overdue_at >= _BLOCKED_WRITE_S:
+                    stall.excuse()
 
     def _set_problem(self, problem: str) -> None:
         if problem == self.problem:
@@ -91,7 +100,8 @@ class SpawnerWatch:
         self.on_change()
 
     def _sample(self) -> ProcessSample:
-        self._pid = self._pid or _find_spawner(self._files.node_tag())
+        if not self._pid and self._node_tag is not None:
+            self._pid = _find_spawner(self._node_tag)
         status = _status_of(self._pid)
         switches = (int(status.get(f"{kind}_ctxt_switches", 0)) for kind in ("voluntary", "nonvoluntary"))
         return ProcessSample(status.get("State", "")[:1], sum(switches))
@@ -108,8 +118,12 @@ class SpawnerWatch:
         log.error("killing the spawner and its containers", why=self.problem, pid=self._pid)
         # A process that waits for a disk outlives SIGKILL, and the next agent must not connect to it.
         self._files.socket_path.unlink(missing_ok=True)
-        process_tags.kill(self._pid, self._files.node_tag())
+        self._signal(signal.SIGKILL)
         self.has_killed = True
+
+    def _signal(self, number: signal.Signals) -> None:
+        assert self._node_tag is not None
+        process_tags.kill(self._pid, self._node_tag, number)
 
 
 def _find_spawner(node_tag: int) -> int:

@@ -80,7 +80,8 @@ def run_agent_command(session: Session) -> int:
     user_ids.resume_after_exec()
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     options = config.options
-    from orchestra.aio.lifetime import restarting_process, run_until_stopped
+    from orchestra.aio.lifetime import run_restarting
+    from orchestra.aio.supervisor import Escalation
     from orchestra_agent.agent import NamespacesAllowed
     from orchestra_agent.daemon.background_log import logging_in_background
     from orchestra_agent.main import run_agent
@@ -98,15 +99,14 @@ def run_agent_command(session: Session) -> int:
     if user_ids.agent_namespace.user:
         environment[user_ids.HOST_UID_VARIABLE] = str(user_ids.agent_namespace.user)
 
-    async def main(stop: Event) -> int:
+    async def main(stop: Event, escalation: Escalation) -> int:
         with logging_in_background():
             async with config.reloading() as reloader:
                 await run_agent(config.live.value, stop, config.live, [reloader], escalation)
         return 0
 
     try:
-        with restarting_process(environment) as escalation:
-            return run_until_stopped(main, with_parent=options.with_parent)
+        return run_restarting(main, environment, with_parent=options.with_parent)
     except NamespacesAllowed:
         session.warn("the machine allows namespaces now: starting the agent again")
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)

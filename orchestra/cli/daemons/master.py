@@ -33,7 +33,8 @@ def run_master_command(session: Session) -> int:
     environment = dict(os.environ)
     sources = FlagSources("master", FLAGS, session.options, session.given_flags)
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
-    from orchestra.aio.lifetime import restarting_process, run_until_stopped
+    from orchestra.aio.lifetime import run_restarting
+    from orchestra.aio.supervisor import Escalation
     from orchestra.base.system import private_paths
     from orchestra.master.run import run_master
 
@@ -46,7 +47,7 @@ def run_master_command(session: Session) -> int:
     private_paths.record(*filter(None, own_paths))
     accept_faults = partial(_accept_faults, with_parent=config.options.with_parent)
 
-    async def main(stop: asyncio.Event) -> int:
+    async def main(stop: asyncio.Event, escalation: Escalation) -> int:
         async with config.reloading() as reloader:
             if not initial_settings.follows_address:
                 await run_master(config.live, stop, [reloader], accept_faults, escalation)
@@ -62,8 +63,7 @@ def run_master_command(session: Session) -> int:
             finally:
                 watcher.cancel()
 
-    with restarting_process(environment) as escalation:
-        return run_until_stopped(main, with_parent=config.options.with_parent)
+    return run_restarting(main, environment, with_parent=config.options.with_parent)
 
 
 def _accept_faults(parts: "MasterParts", *, with_parent: bool) -> None:

@@ -91,3 +91,18 @@ async def test_a_branch_with_its_own_escalation_spares_the_root() -> None:
         root.start("plane", control_plane, vital=True)
         assert await escalation_times(outer, 600) == []
     assert inner.why.startswith("controller ")
+
+
+async def test_an_escalation_that_is_not_possible_is_made_up_for_soon() -> None:
+    loop = asyncio.get_running_loop()
+    possible_at = loop.time() + 600
+
+    async def is_possible() -> bool:
+        return loop.time() >= possible_at
+
+    escalation = Escalation()
+    async with Supervisor("root", escalation=escalation) as root:
+        root.start("a", broken, vital=True)
+        with pytest.raises(Escalated):
+            await escalation.wait(is_possible)
+    assert 0 <= loop.time() - possible_at < 60

@@ -1,6 +1,7 @@
 """Decides from a series of readings whether a disk is slow or has failed. Times are monotonic seconds."""
 
 import math
+from pathlib import PurePath
 from typing import Final, NamedTuple
 
 from orchestra.objects.nodes.disk_failure import DISK_HUNG, DISK_READ_ONLY, FILE_SYSTEM_ERRORS
@@ -99,18 +100,32 @@ class FileSystemDetector:
         self.last: FileSystem | None = None
         # The device's name, which is remembered after the device has disappeared.
         self._name = ""
+        self._mount_point = ""
+        self._is_disconnected = False
         self._was_writable = False
         self._error_at = -math.inf
 
-    def update(self, found: FileSystem | None, now: float) -> None:
-        """Takes a reading, which is None if the folder does not exist."""
+    def update(self, found: FileSystem | None, now: float, *, is_disk_gone: bool = False) -> None:
+        """Takes a reading, which is None if the folder does not exist.
+
+        `is_disk_gone` means that a disk of the previous reading has disappeared.
+        """
         last = self.last
         self.last = found
+        is_unmounted = found is None or PurePath(found.mount_point) in PurePath(self._mount_point).parents
+        if is_unmounted and (is_disk_gone or self._is_disconnected):
+            # The data stays out of reach until it is mounted again, even if the device is back.
+            self._is_disconnected = True
+            self.failure = Failure(DISK_HUNG, self._name, "has been disconnected")
+            self.last = None
+            return
+        self._is_disconnected = False
         if found is None:
             self.failure = None
             return
         if last is None or last.number != found.number:
             self._name = found.name
+            self._mount_point = found.mount_point
             self._was_writable = False
             self._error_at = -math.inf
         elif found.errors > last.errors and last.name:
@@ -119,10 +134,11 @@ class FileSystemDetector:
             # A repair resets the count.
             self._error_at = -math.inf
         self._was_writable |= not found.is_read_only
+        self._is_disconnected = bool(self._name and not found.name)
         self.failure = self._failure(found, now)
 
     def _failure(self, found: FileSystem, now: float) -> Failure | None:
-        if self._name and not found.name:
+        if self._is_disconnected:
             return Failure(DISK_HUNG, self._name, "has been disconnected")
         if found.is_suspended:
             return Failure(DISK_HUNG, self._name, "is a suspended ZFS pool")

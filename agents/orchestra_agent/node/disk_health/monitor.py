@@ -7,7 +7,8 @@ hung disk soon occupies the whole shared pool. At most one of a kind is under wa
 import asyncio
 import itertools
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,7 @@ from orchestra_agent.node.disk_health.detectors import (
     FileSystemDetector,
     HangDetector,
 )
+from orchestra_agent.node.disk_health.freeze_probe import freeze_probe
 from orchestra_agent.node.disk_health.readings import Disk
 
 log = get_logger("agent.disks")
@@ -32,6 +34,7 @@ log = get_logger("agent.disks")
 # File systems are inspected less often than disks are sampled, because that costs more.
 _SAMPLES_PER_INSPECTION: Final = 5
 _INSPECTION_SECONDS: Final = _SAMPLES_PER_INSPECTION * SAMPLE_SECONDS
+_PROBE_RESTART_SECONDS: Final = 60
 _HEALTHY: Final = ("DisksWork", "the agent has found no disk failure")
 
 
@@ -40,12 +43,13 @@ class DiskMonitor:
 
     def __init__(self, data_dir: Path, changed: Callable[[], None]) -> None:
         self._changed = changed
+        self._data_dir = str(data_dir)
         self._default_folder = str(data_dir / VOLUMES_FOLDER)
-        self._own_folders = (str(data_dir), self._default_folder)
+        self._own_folders = (self._data_dir, self._default_folder)
         self._folders = {folder: FileSystemDetector() for folder in self._own_folders}
         self._disks: dict[Disk, HangDetector] = {}
         self._inspecting: set[str] = set()
-        # For each folder that is being tested for a freeze: for how many seconds it has certainly had one.
+        # For each folder with a freeze probe: for how many seconds it has certainly been frozen.
         self._frozen_seconds: dict[str, float] = {}
         self._probing: set[Disk] = set()
         self._may_probe = not readings.counts_flushes(os.uname().release)
@@ -53,6 +57,7 @@ class DiskMonitor:
         # As in the message Register.
         self.failed_folders: list[str] = []
         self.has_unwritable_disk = asyncio.Event()
+        self.has_data_dir_failed = False
         self._class_folders: Sequence[str] = ()
 
     def set_volume_folders(self, folders: Sequence[str]) -> None:
@@ -78,6 +83,20 @@ class DiskMonitor:
             lastTransitionTime=now,
         )
 
+    async def is_data_dir_writable(self) -> bool:
+        """Tries a write, since a failure may not have been detected yet."""
+        if self.has_data_dir_failed:
+            return False
+        try:
+            async with asyncio.timeout(_INSPECTION_SECONDS):
+                with freeze_probe(self._data_dir) as wait_until_thawed, suppress(ConnectionError):
+                    await wait_until_thawed()
+                await in_daemon_thread(lambda: readings.write_through(self._data_dir))
+        except OSError as error:
+            log.warning("the data directory takes no writes", why=repr(error))
+            return False
+        return True
+
     async def run(self) -> None:
         """Watches until it is cancelled."""
         self._inspecting.clear()
@@ -91,7 +110,7 @@ class DiskMonitor:
                         tasks.create_task(self._inspect(folder, self._folders[folder]))
                     for folder in self._folders.keys() - self._frozen_seconds.keys():
                         self._frozen_seconds[folder] = 0
-                        tasks.create_task(self._wait_for_thaw(folder))
+                        tasks.create_task(self._watch_for_freezes(folder))
                 for disk, detector in self._disks.items():
                     self._sample(disk, detector)
                     if self._may_probe and detector.needs_probe and readings.is_any_task_in_iowait():
@@ -110,13 +129,26 @@ class DiskMonitor:
     async def _inspect(self, folder: str, detector: FileSystemDetector) -> None:
         found = await in_daemon_thread(lambda: readings.read_file_system(folder, detector.last))
         self._inspecting.remove(folder)
-        detector.update(found, asyncio.get_running_loop().time())
+        known = detector.last.disks if detector.last else ()
+        is_disk_gone = any(readings.read_counters(disk.name) is None for disk in known)
+        detector.update(found, asyncio.get_running_loop().time(), is_disk_gone=is_disk_gone)
         disks = (disk for each in self._folders.values() if each.last for disk in each.last.disks)
         self._disks = {disk: self._disks.get(disk) or HangDetector() for disk in disks}
         self._publish()
 
-    async def _wait_for_thaw(self, folder: str) -> None:
-        thawed = asyncio.create_task(in_daemon_thread(lambda: readings.wait_until_thawed(folder)))
+    async def _watch_for_freezes(self, folder: str) -> None:
+        try:
+            with freeze_probe(folder) as wait_until_thawed:
+                while folder in self._folders:
+                    await self._time_freeze(folder, wait_until_thawed())
+                    await asyncio.sleep(_INSPECTION_SECONDS)
+        except ConnectionError as error:
+            log.warning("cannot test a folder for a freeze", folder=folder, why=error)
+            await asyncio.sleep(_PROBE_RESTART_SECONDS)
+        del self._frozen_seconds[folder]
+
+    async def _time_freeze(self, folder: str, probe: Awaitable[None]) -> None:
+        thawed = asyncio.ensure_future(probe)
         try:
             while not (await asyncio.wait([thawed], timeout=_INSPECTION_SECONDS))[0]:
                 # If a slow disk holds up the other call, it holds up this one too.
@@ -125,7 +157,7 @@ class DiskMonitor:
             thawed.result()
         finally:
             thawed.cancel()
-        del self._frozen_seconds[folder]
+            self._frozen_seconds[folder] = 0
 
     async def _probe(self, disk: Disk) -> None:
         try:
@@ -140,6 +172,8 @@ class DiskMonitor:
     def _failures(self) -> Iterator[tuple[str, Failure]]:
         for folder, detector in self._folders.items():
             if detector.last is None:
+                if detector.failure:
+                    yield folder, detector.failure
                 continue
             for disk in detector.last.disks:
                 if self._disks[disk].is_hung:
@@ -159,6 +193,7 @@ class DiskMonitor:
         failed_folders = sorted(unwritable.intersection(self._class_folders))
         if self._default_folder in unwritable:
             failed_folders.append(VOLUMES_FOLDER)
+        self.has_data_dir_failed = self._data_dir in unwritable
         if unwritable:
             self.has_unwritable_disk.set()
         else:

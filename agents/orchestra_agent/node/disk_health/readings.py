@@ -53,6 +53,7 @@ class FileSystem(NamedTuple):
     is_suspended: bool = False
     # Includes errors from before the boot.
     errors: int = 0
+    mount_point: str = ""
 
 
 def _read(path: str) -> str:
@@ -111,14 +112,14 @@ def read_first_block(name: str) -> None:
         os.close(fd)
 
 
-def wait_until_thawed(folder: str) -> None:
-    """Blocks while the folder's file system is frozen, as by fsfreeze(8), or while the folder is locked.
-
-    No file shows a freeze. This call first waits for write access, and then fails without reaching the file
-    system, because the attribute's name has no valid namespace.
-    """
-    with contextlib.suppress(OSError):
-        os.removexattr(folder, "orchestra.probe")
+def write_through(folder: str) -> None:
+    """Sets a folder's times, and waits for the disk. It may block forever. Raises: OSError."""
+    fd = os.open(folder, os.O_RDONLY)
+    try:
+        os.utime(fd)
+        os.fsync(fd)
+    finally:
+        os.close(fd)
 
 
 def wait_until_unlocked(folder: str) -> None:
@@ -201,13 +202,21 @@ def _identify(folder: str, number: int) -> FileSystem:
     return on_zfs(number, source) if type_ == "zfs" else FileSystem(number)
 
 
+def _mount_point(folder: str) -> str:
+    path = os.path.realpath(folder)
+    while path != "/" and not os.path.ismount(path):
+        path = os.path.dirname(path)
+    return path
+
+
 def read_file_system(folder: str, last: FileSystem | None) -> FileSystem | None:
     """Returns the state of a folder's file system, or None without such a folder. It may block forever."""
     try:
         found = _identify(folder, os.stat(folder).st_dev)
         if found.is_suspended:
             return found
-        return found._replace(is_read_only=bool(os.statvfs(folder).f_flag & os.ST_RDONLY))
+        is_read_only = bool(os.statvfs(folder).f_flag & os.ST_RDONLY)
+        return found._replace(is_read_only=is_read_only, mount_point=_mount_point(folder))
     except OSError as error:
         # XFS shows in no other way that it has shut down.
         if error.errno == errno.EIO:
@@ -220,4 +229,4 @@ def has_failed_since(before: FileSystem | None, now: FileSystem | None) -> bool:
     if before is None or now is None:
         return True
     is_replaced = (before.number, before.name) != (now.number, now.name)
-    return is_replaced or now.is_stopped or now.errors > before.errors
+    return is_replaced or (now.is_stopped and not before.is_stopped) or now.errors > before.errors

@@ -13,10 +13,19 @@ from typing import NamedTuple
 
 import pytest
 
+from orchestra.base.errors import OrchestraError
+from orchestra.base.system.disk_space import DiskBudget
 from orchestra.client import Client
 from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.pb import core
+from orchestra.pb.copies_v1_pb2 import CopyCommand
+from orchestra_agent.features.volume_copies.copier.receiver import receive_tree
+from orchestra_agent.features.volume_copies.copier.sender import send_tree
+from orchestra_agent.features.volume_copies.copier.transfer import transfer_locally
+from orchestra_agent.features.volume_copies.copier.verbs import copy_policy
 from orchestra_agent.node.disk_health import readings
+from orchestra_agent.node.disk_health.freeze_probe import freeze_probe
+from orchestra_agent.node.disk_health.monitor import DiskMonitor
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of
 from tests.integration.test_agent import pod
 from tests.needs import needs, needs_root
@@ -142,17 +151,49 @@ async def test_a_busy_agent_reports_its_hung_disk_and_then_a_read_only_one(disk:
         await until_reason(client, "DiskReadOnly")
 
 
-async def test_a_frozen_file_system_blocks_only_the_probe_for_a_freeze(disk: LoopDisk) -> None:
+async def test_a_frozen_file_system_blocks_only_the_probes_own_process(disk: LoopDisk) -> None:
     folder = str(disk.folder)
-    run("fsfreeze", "--freeze", folder)
-    try:
-        thawed = asyncio.create_task(asyncio.to_thread(readings.wait_until_thawed, folder))
-        await asyncio.to_thread(readings.wait_until_unlocked, folder)
-        await asyncio.wait([thawed], timeout=0.5)
-        assert not thawed.done()
-    finally:
-        run("fsfreeze", "--unfreeze", folder)
-    await thawed
+    with freeze_probe(folder) as wait_until_thawed:
+        await wait_until_thawed()
+        run("fsfreeze", "--freeze", folder)
+        try:
+            thawed = asyncio.ensure_future(wait_until_thawed())
+            await asyncio.to_thread(readings.wait_until_unlocked, folder)
+            await asyncio.wait([thawed], timeout=0.5)
+            assert not thawed.done()
+        finally:
+            run("fsfreeze", "--unfreeze", folder)
+        await thawed
+    assert os.listdir(folder) == ["lost+found"]
+
+
+async def test_a_stopped_file_system_is_rescued_but_neither_replicated_nor_restarted_on(
+    disk: LoopDisk, tmp_path: Path
+) -> None:
+    source = disk.folder / "data"
+    source.mkdir()
+    (source / "file").write_text("precious")
+    target = tmp_path / "copy"
+    target.mkdir()
+    budget = DiskBudget(target)
+    monitor = DiskMonitor(disk.folder, lambda: None)
+    assert await monitor.is_data_dir_writable()
+    run("mount", "-oremount,errors=remount-ro", disk.folder)
+    Path(f"/sys/fs/ext4/{disk.name}/trigger_fs_error").write_text("test")
+    assert not await monitor.is_data_dir_writable()
+    # The kernel counts the error a moment later.
+    await until(lambda: readings.read_file_system(str(source), None).errors)
+
+    def copy(command: CopyCommand) -> None:
+        transfer_locally(
+            lambda frames: send_tree(frames, source, disk.folder / "hashes", copy_policy(command, None)),
+            lambda frames: frames.send(end=receive_tree(frames, target, tmp_path / "hashes", budget)),
+        )
+
+    with pytest.raises(OrchestraError, match="the replica is kept"):
+        copy(CopyCommand(is_replication=True))
+    copy(CopyCommand())
+    assert (target / "file").read_text() == "precious"
 
 
 def test_what_was_read_during_a_file_system_error_is_not_trusted(disk: LoopDisk) -> None:

@@ -106,6 +106,26 @@ async def test_a_starting_agent_replaces_a_hung_spawner_and_its_containers(
     assert not (await machine.runtime.recover()).running
 
 
+async def test_a_spawner_is_kept_while_its_disk_has_failed(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    samples = []
+    machine.runtime.follow_responsiveness(lambda: None, lambda: samples.append(1) or True)
+    # As on a dead disk, the tag cannot be read any more.
+    files = SpawnerFiles(machine.directory)
+    tag = files.node_tag()
+    files.tag.unlink()
+    files.tag_copy.unlink()
+    monkeypatch.setattr(stalls, "REPLACE_S", 1)
+    await stop_spawner(machine.runtime)
+    files.tag.write_text(str(tag))
+    samples.clear()
+    await until(lambda: len(samples) > 5)
+    monkeypatch.setattr(stalls, "CONTINUE_S", 0)
+    assert await machine.runtime.pids({"p"})
+    monkeypatch.setattr(stalls, "REPLACE_S", NEVER)
+
+
 async def test_a_killed_spawner_is_lost(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     await stop_spawner(machine.runtime)
     monkeypatch.setattr(stalls, "REPLACE_S", 0)

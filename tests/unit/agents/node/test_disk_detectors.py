@@ -107,10 +107,9 @@ def test_a_newly_mounted_disk_starts_afresh() -> None:
         (SDA._replace(is_read_only=True), "DiskReadOnly"),
         (SDA._replace(is_stopped=True, errors=1), "DiskReadOnly"),
         (SDA._replace(is_suspended=True), "DiskHung"),
-        (SDA._replace(name=""), "DiskHung"),
     ],
 )
-def test_a_failure_lasts_until_the_recovery_or_until_the_folder_is_gone(
+def test_a_failure_lasts_until_the_recovery_or_until_a_present_disk_is_unmounted(
     failed: FileSystem, reason: str
 ) -> None:
     assert reasons(SDA, *[failed] * 5, SDA, failed, None) == ["", *[reason] * 5, "", reason, ""]
@@ -119,3 +118,21 @@ def test_a_failure_lasts_until_the_recovery_or_until_the_folder_is_gone(
 def test_a_folder_that_was_never_writable_has_failed_only_if_it_has_errors() -> None:
     assert reasons(SDA._replace(is_read_only=True)) == [""]
     assert reasons(SDA._replace(is_read_only=True, errors=1)) == ["DiskReadOnly"]
+
+
+@pytest.mark.parametrize("unmounted", [None, SDA._replace(mount_point="/")], ids=["missing", "fallen back"])
+@pytest.mark.parametrize("is_seen_mounted", [False, True])
+def test_a_disk_that_drops_off_has_failed_until_it_is_mounted_again(
+    unmounted: FileSystem | None, is_seen_mounted: bool
+) -> None:
+    usb = FileSystem(2065, "sdb1", mount_point="/mnt/usb")
+    detector = FileSystemDetector()
+    detector.update(usb, 0)
+    detector.update(usb._replace(name="") if is_seen_mounted else unmounted, 10, is_disk_gone=True)
+    for now in (20, 30, 40):
+        assert detector.failure == ("DiskHung", "sdb1", "has been disconnected")
+        detector.update(unmounted, now)
+    detector.update(usb._replace(number=2081, name="sdc1"), 50)
+    assert detector.failure is None
+    detector.update(unmounted, 60)
+    assert detector.failure is None, "an unmount of a disk that is still there is deliberate"

@@ -39,3 +39,12 @@ def test_the_less_a_spawner_does_the_sooner_it_is_unresponsive(
     assert seconds_until(lambda stall: word in stall.problem, sample_at) == unresponsive_s
     assert seconds_until(lambda stall: stall.should_continue, sample_at) == continued_s
     assert seconds_until(lambda stall: stall.should_replace, sample_at) == 180
+
+
+def test_a_spawner_gets_its_full_time_after_its_disk_is_back() -> None:
+    def is_replaced(stall: Stall) -> bool:
+        if stall.silent_s <= 500:
+            stall.excuse()
+        return stall.should_replace
+
+    assert seconds_until(is_replaced, lambda _: ProcessSample("D")) == 680
