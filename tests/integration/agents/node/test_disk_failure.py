@@ -101,8 +101,12 @@ async def until_reason(client: Client, reason: str) -> None:
 
     def holds(node: core.Node) -> bool:
         failure = disk_failure(node) or core.NodeCondition()
-        taints = ["node.kubernetes.io/disk-pressure"] if reason else []
-        return failure.reason == reason and [each.key for each in node.spec.taints] == taints
+        taints = {each.key for each in node.spec.taints}
+        if reason == "DiskHung":
+            # The spawner may be waiting for the disk too.
+            taints.discard("node.kubernetes.io/not-ready")
+        wanted = {"node.kubernetes.io/disk-pressure"} if reason else set()
+        return failure.reason == reason and taints == wanted
 
     await until(lambda: client.get("nodes", "", "n1"), holds)
 
