@@ -53,7 +53,8 @@ class PodStorage:
 
     def may_write_remotely(self, pod: core.Pod, *, is_released: bool) -> bool:
         """Whether an NFS or CSI volume may still be mounted, and so flush writes even of a killed pod."""
-        if (csi := actor_of(self._csi)) is not None and csi.has_volumes(pod.metadata.uid):
+        csi = actor_of(self._csi)
+        if csi is not None and csi.has_volumes(pod.metadata.uid):
             return True
         return self._persistent.may_use_nfs() and (self._has_unmount_failed or not is_released)
 

@@ -57,7 +57,8 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if not node:
         return Wait()
     members = members_on_same_node(observed)
-    if observed.now_ns < (due_ns := _due_ns(observed)):
+    due_ns = _due_ns(observed)
+    if observed.now_ns < due_ns:
         return Wait(due_ns)
     copies = observed.copies()
     task_id = observed.volume.metadata.resourceVersion
