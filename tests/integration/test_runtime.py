@@ -492,6 +492,31 @@ async def test_a_frozen_agent_gets_a_death_notice_and_blocks_no_output(tmp_path:
         server.close()
 
 
+async def test_the_next_agents_death_notice_does_not_end_the_last(tmp_path: Path) -> None:
+    readers: dict[bytes, asyncio.StreamReader] = {}
+    writers = []
+
+    async def answer_once(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers.append(writer)
+        readers[await reader.read(1)] = reader
+
+    server = await asyncio.start_server(answer_once, "127.0.0.1", 0)
+    runtime = await LocalRuntime.open(tmp_path, "host")
+    await Machine(runtime, tmp_path).pod("p")
+    await Machine(runtime, tmp_path).start("p", SLEEP)
+    try:
+        for call in (b"a", b"b"):
+            await runtime.set_death_notice("127.0.0.1", server.sockets[0].getsockname()[1], call, 600.0)
+            await runtime.close(stop=False)
+            await until(lambda call=call: call in readers)
+            runtime = await LocalRuntime.open(tmp_path, "host")
+        assert not readers[b"a"].at_eof()
+    finally:
+        await runtime.close(stop=True)
+        for each in (*writers, server):
+            each.close()
+
+
 async def test_locks_and_a_held_connection_outlive_the_agent(tmp_path: Path) -> None:
     name = f"orchestra-test-{os.getpid()}"
     runtime = await LocalRuntime.open(tmp_path, "host")

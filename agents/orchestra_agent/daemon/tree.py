@@ -23,6 +23,7 @@ from orchestra_agent.daemon.local_store import StoredState
 from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.netd.client import NetdFailed
 from orchestra_agent.node.data_dir import (
     DELETED_PODS_FOLDER,
     FAULTS_FOLDER,
@@ -30,6 +31,7 @@ from orchestra_agent.node.data_dir import (
     VPN_CONFIG_FILE,
     VPN_FOLDER,
 )
+from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.pods.managers.failed_disk import release_deleted_pods
 from orchestra_agent.runtime.contract import RecoveredState, RuntimeFailure
 from orchestra_agent.volumes.csi.dependencies import RECORDS_FOLDER
@@ -134,7 +136,7 @@ def _network(parts: AgentParts) -> Branch:
     def start_with_layout(name: str, run: Callable[[], Awaitable[None]]) -> None:
         start(name, partial(network.run_with_layout, run))
 
-    start("netd", partial(parts.netd.run, partial(_wait_until_current, parts)), vital=True)
+    start("netd", partial(_run_netd, parts), vital=True)
     start("dns-flows", network.pods.rules.delete_stale_dns_flows)
     if not is_rootless:
         announcer = partial(features.announcer, parts.settings.name, network, parts.reporter)
@@ -167,6 +169,14 @@ def _network(parts: AgentParts) -> Branch:
     if network.pods.host_namespace is not None:
         start_with_layout("host-namespace", network.pods.host_namespace.run)
     return branch
+
+
+async def _run_netd(parts: AgentParts) -> None:
+    try:
+        await parts.netd.run(partial(_wait_until_current, parts))
+    except NetdFailed as error:
+        parts.reporter.record(None, RecordEvent("Warning", "NetdFailed", str(error), container=""))
+        raise
 
 
 async def _wait_until_current(parts: AgentParts) -> None:

@@ -33,7 +33,6 @@ from orchestra.control.controllers.network.sleeping_workloads import (
     ScaleToZeroIndex,
     idle_ns_of,
 )
-from orchestra.control.controllers.node.plans.lifecycle import RESTARTING
 from orchestra.control.controllers.plans.pods import is_active
 from orchestra.features.scale_to_zero import plans
 from orchestra.features.scale_to_zero.idle_surveys import IdleSurveys
@@ -52,6 +51,7 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.kinds.families import ScalableObject, WebhookConfigurationLike
+from orchestra.objects.nodes.agent_failure import AGENT_RESTARTING
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER, wake, waking_replicas
@@ -149,7 +149,7 @@ class ScaleToZeroReconciler:
         self._serving_nodes.discard(name)
         # While its agent restarts, a node is not ready, but its kernel goes on carrying connections.
         if new is not None and (
-            is_ready(new) or any(condition.reason == RESTARTING for condition in new.status.conditions)
+            is_ready(new) or any(condition.reason == AGENT_RESTARTING for condition in new.status.conditions)
         ):
             self._serving_nodes.add(name)
 

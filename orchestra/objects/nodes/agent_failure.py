@@ -10,6 +10,8 @@ ACTORS_CRASHING: Final = "ActorsCrashing"
 AGENT_FAILING: Final = "AgentFailing"
 SPAWNER_UNRESPONSIVE: Final = "SpawnerUnresponsive"
 VITAL_ACTOR_CRASHING: Final = "VitalActorCrashing"
+# The reason of the condition Ready while only the agent is away, and its spawner vouches for the pods.
+AGENT_RESTARTING: Final = "AgentRestarting"
 
 
 def agent_failure(node: core.Node) -> core.NodeCondition | None:

@@ -164,6 +164,9 @@ class CrashDetector:
         """
         node = request.node
         instance = request.instance
+        if not self._is_newest(node, instance):
+            # This must not displace the call on which the node relies.
+            return
         call = self._calls[node] = _AttendCall(instance, seconds)
         changed = asyncio.Event()
         unsubscribe = self._liveness.subscribe(lambda name: changed.set() if name == node else None)

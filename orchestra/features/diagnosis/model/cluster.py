@@ -12,7 +12,12 @@ from orchestra.base.versions import UPGRADE_ADVICE
 from orchestra.features.diagnosis.model.paths import path_findings, send_only_nodes
 from orchestra.objects.findings.finding import DUPLICATE_MACHINE_ID_REMEDY, Finding, abbreviate_names
 from orchestra.objects.network.sites import SITE_LABEL
-from orchestra.objects.nodes.agent_failure import ACTORS_CRASHING, SPAWNER_UNRESPONSIVE, VITAL_ACTOR_CRASHING
+from orchestra.objects.nodes.agent_failure import (
+    ACTORS_CRASHING,
+    AGENT_RESTARTING,
+    SPAWNER_UNRESPONSIVE,
+    VITAL_ACTOR_CRASHING,
+)
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_of_service
 from orchestra.objects.pods.isolation import NAMESPACES_DENIED, NO_IMAGES_LABEL, OLD_FILE_VIEW
@@ -121,6 +126,8 @@ def node_findings(nodes: Sequence[core.Node], absent: Collection[str] | None = N
             f"`orchestra taint node {down[0]} {OUT_OF_SERVICE_TAINT}:NoExecute`; if it is permanently gone: "
             f"`orchestra delete node {down[0]}`"
         )
+        if all(_is_agent_away(node) for node in nodes if node.metadata.name in down):
+            remedy = "only the agent is away: if it stays so, run `sudo orchestra service start agent` there"
         yield Finding(f"{_nodes_are(down)} not ready", remedy, is_fatal=len(down) == len(nodes))
     if returned := [node.metadata.name for node in filter(is_out_of_service, ready)]:
         remedy = f"run `orchestra taint node {returned[0]} {OUT_OF_SERVICE_TAINT}:NoExecute-`"
@@ -203,6 +210,10 @@ def _cut_off_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
 
 def _is_ready(node: core.Node) -> bool:
     return any((each.type, each.status) == ("Ready", "True") for each in node.status.conditions)
+
+
+def _is_agent_away(node: core.Node) -> bool:
+    return any((each.type, each.reason) == ("Ready", AGENT_RESTARTING) for each in node.status.conditions)
 
 
 def _nodes_are(names: Sequence[str]) -> str:

@@ -117,7 +117,11 @@ class DeathNotice(Serializable):
         # A frozen agent may be killed next. Replacing its call would look like the loss of the machine.
         if agent_is_back or not self.call or self._is_calling():
             return
-        self.hang_up()
+        if self.sender >= 0:
+            # That child goes on until it is answered. If the last agent never completed its session, the
+            # master still relies on the call for the one before.
+            os.close(self.sender)
+            self.sender = -1
         self._call_of_sender = self.call
         spawner = os.getpid()
         try:

@@ -26,7 +26,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.failover import FailoverPolicy, tolerates
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
-from orchestra.objects.nodes.agent_failure import agent_failure
+from orchestra.objects.nodes.agent_failure import AGENT_RESTARTING, agent_failure
 from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.nodes.reboots import is_rebooting
@@ -52,8 +52,6 @@ from orchestra.objects.times import format_duration, time_from_ns
 from orchestra.pb import core
 
 UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
-# The reason of the Ready condition while a node's agent restarts.
-RESTARTING = "AgentRestarting"
 # The taint that corresponds to each node condition that agents report.
 PRESSURE_TAINTS: Mapping[str, str] = {
     "MemoryPressure": "node.kubernetes.io/memory-pressure",
@@ -254,7 +252,7 @@ _CONDITIONS: Mapping[AgentState, tuple[str, str, str]] = {
     AgentState.SHUTTING_DOWN: ("False", "NodeShutdown", "the machine is shutting down"),
     AgentState.RESTARTING: (
         "Unknown",
-        RESTARTING,
+        AGENT_RESTARTING,
         "the agent restarts, its pods keep running",
     ),
     AgentState.LOST: ("Unknown", "NodeStatusUnknown", "the agent has no open session"),

@@ -124,6 +124,17 @@ async def test_the_end_of_an_older_call_does_not_affect_the_newer_one(liveness: 
     assert (await told(liveness)).suspect_since_ns() == 250
 
 
+async def test_an_agent_that_never_completed_its_session_leaves_the_last_call_in_force(liveness) -> None:
+    detector = CrashDetector(liveness)
+    liveness.disconnected("n1", 60, 200, "first")
+    call = _attended(detector)
+    await asyncio.sleep(0)
+    await detector.attend(agent.VouchRequest(node="n1", instance="second"), 60, lambda: 250)
+    assert state(liveness).restarting_until_ns == 250 + 60 * NS_PER_SECOND
+    call.cancel()
+    assert (await told(liveness)).suspect_since_ns() == 250
+
+
 async def test_a_frozen_agent_that_has_resumed_needs_no_call(liveness: Liveness) -> None:
     detector = CrashDetector(liveness)
     call = _attended(detector)

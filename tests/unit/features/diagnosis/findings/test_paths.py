@@ -81,3 +81,13 @@ def test_a_fault_towards_a_node_that_has_gone_is_left_out():
 def test_a_condition_is_read_as_it_was_written(pairs):
     faults = {PathFault(trouble, peer, 20 * (trouble is PathFaultType.PacketLoss)) for trouble, peer in pairs}
     assert set(faults_in(describe_faults(faults)[1] + "; VXLAN does not work here")) == faults
+
+
+@pytest.mark.parametrize(
+    ("reason", "advice"),
+    [("AgentRestarting", "service start agent"), ("NodeStatusUnknown", "switch the machine on")],
+)
+def test_a_machine_that_vouches_for_its_pods_need_not_be_switched_on(reason, advice):
+    ready = {"type": "Ready", "status": "Unknown", "reason": reason}
+    (finding,) = node_findings([core.Node(metadata={"name": "n1"}, status={"conditions": [ready]})])
+    assert advice in finding.remedy
