@@ -20,7 +20,7 @@ from typing import Any, Self
 DEADLINE_SECONDS = 120
 _FIRST_PAUSE_SECONDS = 0.002
 _LONGEST_PAUSE_SECONDS = 0.1
-_LONGEST_REST_SECONDS = 1.5
+_LONGEST_REST_SECONDS = 0.5
 _SHOWN = reprlib.Repr()
 _SHOWN.maxstring = _SHOWN.maxother = 4000
 _SHOWN.maxlist = _SHOWN.maxdict = _SHOWN.maxset = _SHOWN.maxtuple = 50
