@@ -154,7 +154,7 @@ def test_a_wildcard_socket_is_private_in_both_families():
 
 def test_host_ports_follow_their_pods_annotations():
     state, changes, made = ExposureState(), [], pod("web")
-    state.view, state.on_host_ports, made.metadata.uid = ON_VM, changes.append, "uid"
+    state.view, state.on_host_ports, made.metadata.uid = ON_VM, [changes.append], "uid"
     made.spec.containers[0].ports.add(containerPort=80, hostPort=81, protocol="TCP")
     state.set_pod(made)
     state.set_pod(made)
