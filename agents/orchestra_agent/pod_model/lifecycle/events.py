@@ -283,7 +283,7 @@ class PodDeleted:
     # Whether the pod's status in the API says Ready. Nodes route connections by that status, which can lag
     # behind. So such a pod is drained even if the state machine already considers it not ready.
     is_ready_in_api: bool = False
-    # Draining times out after 3 seconds plus this time. The master grants such extra time in a large cluster,
+    # Draining times out after 9 seconds plus this time. The master grants such extra time in a large cluster,
     # where it takes longer until all nodes have stopped routing to the pod.
     extra_drain_ns: int = 0
     # Whether only the agent or its machine is shutting down, so that the pod may run here again.

@@ -59,8 +59,9 @@ from orchestra_agent.pod_model.lifecycle.unknown_exits import SPAWNER_LOST, Unkn
 if TYPE_CHECKING:
     from orchestra_agent.pod_model.lifecycle.container_requests import ContainerRequests
 
-# The longest time that a deleted pod waits for the confirmation that it is drained.
-DRAIN_WAIT_NS = 3 * NS_PER_SECOND
+# The longest time that a deleted pod waits for the confirmation that it is drained. The leader gives
+# up after 8 s.
+DRAIN_WAIT_NS = 9 * NS_PER_SECOND
 _DEADLINE_EXCEEDED = "DeadlineExceeded"
 _ENDING_STAGES = (Stage.STOPPING, Stage.CLOSING, Stage.CLOSED)
 

@@ -38,6 +38,7 @@ class DrainNotifier:
         self._unsent: deque[tuple[str, str]] = deque()
         # Fires at the earliest deadline of a drain.
         self._timer: asyncio.TimerHandle | None = None
+        self._timer_due_ns = 0
         # Fires when a new leader stops waiting for agents that have not connected.
         self._arrival_timer: asyncio.TimerHandle | None = None
         self._stopped = False
@@ -97,11 +98,15 @@ class DrainNotifier:
         self._set_timer(now_ns)
 
     def _set_timer(self, now_ns: int) -> None:
-        if self._timer is not None or self._stopped:
-            return
         deadline_ns = self.drains.next_deadline_ns()
-        if deadline_ns is None:
+        if deadline_ns is None or self._stopped:
             return
+        if self._timer is not None:
+            # A new pod's deadline may come before that of an overdue one.
+            if self._timer_due_ns <= deadline_ns:
+                return
+            self._timer.cancel()
+        self._timer_due_ns = deadline_ns
         seconds = max(0, deadline_ns - now_ns) / NS_PER_SECOND
         self._timer = asyncio.get_running_loop().call_later(seconds, self._expired)
 

@@ -10,12 +10,15 @@ On connecting, an agent gets a snapshot of all EndpointSlices, and afterwards th
 - A pod is *drained* when it is no longer listed, and every connected agent has applied the version that
   unlisted it. It is also drained at its deadline, normally WAIT_NS_MAX after its drain began. A large cluster
   adds a delay to that, because the control plane limits the rate at which it sends changes to the agents.
+- A pod that by then waits only for agents is *overdue*, and gets SLOW_AGENTS_NS more. They are connected, and
+  so merely slow, as a small machine is while it starts the pod's replacement.
 """
 
 import heapq
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Set
 from dataclasses import dataclass
+from itertools import islice, takewhile
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
@@ -23,6 +26,7 @@ from orchestra.objects.network.endpoint_conditions import is_ready
 from orchestra.pb import discovery
 
 WAIT_NS_MAX: Final = 2 * NS_PER_SECOND
+SLOW_AGENTS_NS: Final = 6 * NS_PER_SECOND
 # For how many unlisted pods the version that unlisted them is remembered.
 UNLISTED_MAX: Final = 16_384
 
@@ -85,6 +89,8 @@ class Drains:
         self._drains: dict[str, _Drain] = {}
         # The uids of the pods that are not drained yet, in the order of their deadlines.
         self._waiting: OrderedDict[str, None] = OrderedDict()
+        # The overdue pods, which have left `_waiting`, each with its last deadline, in that order.
+        self._overdue: OrderedDict[str, int] = OrderedDict()
         # The latest deadline so far. No new deadline is earlier, which keeps `_waiting` sorted.
         self._last_deadline_ns = 0
         # A heap of (version, uid) for the pods that wait only until all agents have applied that version.
@@ -221,11 +227,15 @@ class Drains:
 
     def expired(self, now_ns: int) -> list[tuple[str, str]]:
         """Marks the pods that have reached their deadlines as drained, and returns them."""
-        late: list[str] = []
-        for uid in self._waiting:
-            if self._drains[uid].deadline_ns > now_ns:
-                break
-            late.append(uid)
+        late = []
+        for uid in list(takewhile(lambda uid: self._drains[uid].deadline_ns <= now_ns, self._waiting)):
+            drain = self._drains[uid]
+            if uid in self._listed or drain.until_deadline or drain.awaits_slice:
+                late.append(uid)
+            else:
+                del self._waiting[uid]
+                self._overdue[uid] = drain.deadline_ns + SLOW_AGENTS_NS
+        late += takewhile(lambda uid: self._overdue[uid] <= now_ns, self._overdue)
         return [self._finish(uid) for uid in late]
 
     def drained_on(self, node: str) -> list[str]:
@@ -234,8 +244,11 @@ class Drains:
 
     def next_deadline_ns(self) -> int | None:
         """Returns the earliest deadline of a waiting pod, or None if no pod waits."""
-        first = next(iter(self._waiting), None)
-        return None if first is None else self._drains[first].deadline_ns
+        deadlines = [self._drains[uid].deadline_ns for uid in islice(self._waiting, 1)]
+        return min([*deadlines, *islice(self._overdue.values(), 1)], default=None)
+
+    def _is_waiting(self, uid: str) -> bool:
+        return uid in self._waiting or uid in self._overdue
 
     def _release_if_all_advanced(self) -> list[tuple[str, str]]:
         lowest = min(self._agents_at, default=self.version)
@@ -249,7 +262,7 @@ class Drains:
         """Marks and returns those of these pods that are drained now. Queues those that wait for agents."""
         drained = []
         for uid in uids:
-            if uid not in self._waiting or uid in self._listed:
+            if not self._is_waiting(uid) or uid in self._listed:
                 continue
             drain = self._drains[uid]
             unlisted_at = self._unlisted_at.get(uid)
@@ -269,7 +282,8 @@ class Drains:
 
     def _stop_waiting(self, uid: str) -> None:
         self._waiting.pop(uid, None)
+        self._overdue.pop(uid, None)
         self._awaiting_slice.discard(uid)
         # Pop the entries of pods that no longer wait. They would pile up if an agent never acknowledged.
-        while self._awaiting_agents and self._awaiting_agents[0][1] not in self._waiting:
+        while self._awaiting_agents and not self._is_waiting(self._awaiting_agents[0][1]):
             heapq.heappop(self._awaiting_agents)

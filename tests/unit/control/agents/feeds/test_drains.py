@@ -5,7 +5,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.control.agents.feeds import drains as module
-from orchestra.control.agents.feeds.drains import WAIT_NS_MAX, Drains, ready_uids, terminating_uids
+from orchestra.control.agents.feeds.drains import (
+    SLOW_AGENTS_NS,
+    WAIT_NS_MAX,
+    Drains,
+    ready_uids,
+    terminating_uids,
+)
 from orchestra.pb import discovery
 
 
@@ -85,6 +91,25 @@ def test_a_pod_is_drained_at_its_deadline() -> None:
     assert drains.next_deadline_ns() == 100 + WAIT_NS_MAX
     assert drains.expired(99 + WAIT_NS_MAX) == []
     assert drains.expired(100 + WAIT_NS_MAX) == [("n1", "a")]
+    assert drains.next_deadline_ns() is None
+
+
+@pytest.mark.parametrize("confirms", [True, False])
+def test_a_slow_agent_is_awaited_beyond_the_deadline(confirms: bool) -> None:
+    drains = Drains()
+    drains.slice_changed(None, endpoints("a", "b"))
+    drains.session_opened("n1")
+    drains.pod_stopping("n1", "a", 0)
+    drains.slice_changed(endpoints("a", "b"), endpoints("b"))
+    assert drains.expired(WAIT_NS_MAX) == []
+    drains.pod_stopping("n1", "b", WAIT_NS_MAX)
+    assert drains.next_deadline_ns() == 2 * WAIT_NS_MAX
+    assert drains.expired(2 * WAIT_NS_MAX) == [("n1", "b")]
+    assert drains.next_deadline_ns() == WAIT_NS_MAX + SLOW_AGENTS_NS
+    if confirms:
+        assert drains.applied("n1", drains.version) == [("n1", "a")]
+    else:
+        assert drains.expired(WAIT_NS_MAX + SLOW_AGENTS_NS) == [("n1", "a")]
     assert drains.next_deadline_ns() is None
 
 
