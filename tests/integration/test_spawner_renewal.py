@@ -178,7 +178,7 @@ async def test_a_spawner_with_more_than_1024_descriptors_is_upgraded(
     resource.prlimit(first.spawner_pid, resource.RLIMIT_NOFILE, (min(hard, 4096), hard))
     first.save_checkpoint("p", "something to keep")
     for number in range(1024):
-        (await first.listen(f"127.0.{number // 200}.{1 + number % 200}", 0)).close()
+        (await first.listen(f"127.0.{number // 200}.{1 + number % 200}", 0, "TCP")).close()
     await first.close(stop=False)
     newer_version(monkeypatch, tmp_path / "newer")
     second = await LocalRuntime.open(tmp_path / "data", "host")

@@ -12,7 +12,6 @@ from orchestra.aio.waiting import first_of, in_thread, wait_until_set
 from orchestra.base.errors import OrchestraError
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.netd import processes
 from orchestra_agent.network.netd.targets import LOG, SERVER, Stub
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.runtime.launcher import SpawnerFiles
@@ -198,6 +197,7 @@ class Netd:
             wait_s = _SYNC_WAIT_WITH_PREDECESSOR_S if has_predecessor else _SYNC_WAIT_S
             await first_of(wait_until_current(), asyncio.sleep(wait_s))
         await self.needed.wait()
+        from orchestra_agent.network.netd import processes
         from orchestra_agent.network.netd.link import Link
 
         log_file = self._files.directory / "spawner.log"
@@ -221,6 +221,8 @@ class Netd:
         raise NetdFailed(f"netd has ended with {await self._end_child(pid)}: see {log_file}")
 
     async def _end_child(self, pid: int) -> str:
+        from orchestra_agent.network.netd import processes
+
         self._children.remove(pid)
         return await in_thread(processes.end_child, pid)
 
@@ -239,6 +241,8 @@ class Netd:
 
     async def _ping(self, link: "Link", own: int) -> None:
         """Returns when the link is closed. Raises: NetdFailed."""
+        from orchestra_agent.network.netd import processes
+
         silent_s_max = _SILENT_S_MAX_AT_START
         with contextlib.suppress(ConnectionError):
             while True:
@@ -252,6 +256,8 @@ class Netd:
     async def stop_all(self) -> None:
         """Ends the node's netd processes. Call it after `run` has ended, and after the pods have."""
         if self.needed.is_set():
+            from orchestra_agent.network.netd import processes
+
             children, self._children = self._children, set()
             await in_thread(processes.stop_all, self._node_tag, children)
 

@@ -7,6 +7,7 @@ inherits no descriptors, needs about 100 KB, and serves all tests of its folder.
 
 import asyncio
 import contextlib
+import os
 import socket
 import subprocess
 import threading
@@ -52,7 +53,7 @@ def _run_shell(folder: str, connection: socket.socket) -> None:
                 stdout=connection.fileno(),
                 stderr=subprocess.DEVNULL,
                 cwd="/",
-                env={"NAME": _NAME},
+                env={**os.environ, "NAME": _NAME},
                 start_new_session=True,
                 check=False,
             )
