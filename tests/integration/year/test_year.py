@@ -211,7 +211,11 @@ EVENTS = [
 
 
 @pytest.mark.parametrize(
-    "rounds", [1, pytest.param(5, marks=[pytest.mark.exhaustive, pytest.mark.timeout(3600)])]
+    "rounds",
+    [
+        pytest.param(1, marks=pytest.mark.timeout(1200)),
+        pytest.param(5, marks=[pytest.mark.exhaustive, pytest.mark.timeout(3600)]),
+    ],
 )
 @pytest.mark.parametrize("seed", seeds())
 async def test_no_row_is_lost_in_a_year(seed, rounds, bucket, tmp_path):  # noqa: F811
