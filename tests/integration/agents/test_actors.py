@@ -95,7 +95,7 @@ async def test_the_node_converges_after_a_crash_of_each_actor(tmp_path: Path, is
         assert actors_of(agent)["csi"].dormant
         await wake_all(agent)
         paths = [path for path in actors_of(agent) if path != ESSENTIAL and path not in TRANSIENT]
-        assert {"session", "network/dns", f"pods/pod/{first.metadata.uid}"} < set(paths)
+        assert {"session", "network/netd", f"pods/pod/{first.metadata.uid}"} < set(paths)
 
         # The actors of a branch come before it, because its restart resets their counts.
         for path in reversed(paths):
