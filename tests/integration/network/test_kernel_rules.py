@@ -308,6 +308,45 @@ async def test_a_resolver_that_keeps_its_socket_follows_the_dns_server_to_a_new_
     await asyncio.wait([deleting])
 
 
+async def test_no_client_is_refused_between_the_transactions_of_a_node_without_root(node):
+    gateway = str(LAYOUT.families[0].gateway)
+    dns = node.stack.enter_context(socket.create_server((gateway, 0)))
+    services = [NatFrontend(ip_address(f"10.96.0.{number}"), 17, 80) for number in range(20, 25)]
+    with netns.entered(node.pod(2)):
+        node.stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("", 8080))
+    pod = node.pod(3)
+    target = NatTarget(Rank.CLUSTER_IP, (Address("10.244.1.2", 8080),))
+    clients = []
+
+    def ask(host):
+        with netns.entered(pod):
+            client = node.stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+        client.connect((host, 80))
+        client.send(b"?")
+        return client
+
+    class AfterEachTransaction:
+        def release(self):
+            with netns.entered(pod):
+                socket.create_connection((gateway, 53), SECONDS).close()
+            clients.extend(ask(str(each.ip)) for each in services)
+
+    rules = KernelServices(ServiceCatalog())
+    await rules.set_layout(LAYOUT)
+    rules.holder = AfterEachTransaction()
+    rules._owners_per_transaction = 1
+    ports = {socket.IPPROTO_TCP: dns.getsockname()[1]}
+    rules.set_extra_frontends(DNS_SERVER, lambda layout: dns_frontends(layout, ports, None))
+    for each in services:
+        rules.set_extra_frontends(str(each.ip), lambda _, each=each: {each: target})
+    await rules.sync()
+
+    unknown = ask("10.96.0.99")
+    assert select.select([unknown], [], [], SECONDS)[0] == [unknown]
+    assert len(clients) == len(services) * (len(services) + 1)
+    assert select.select(clients, [], [], 0)[0] == []
+
+
 async def test_flushed_rules_come_back(node):
     rules = KernelServices(ServiceCatalog())
     await rules.set_layout(LAYOUT)

@@ -371,8 +371,12 @@ def _retry_chains(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bo
     chain impatient {{
         {_if(with_timeouts, 'meta l4proto 6 ct timeout set "unanswered"')}
     }}
+    # It drops everything between the transactions of one change, when some Services may still be missing.
+    chain incomplete {{
+    }}
     # The first SYN is only dropped, because this node may be about to learn of the Service or an endpoint.
     chain no_endpoints {{
+        jump incomplete
         {drop_once}
         meta l4proto 6 reject with tcp reset
         reject

@@ -275,10 +275,13 @@ class KernelServices:
 
     async def _commit(self, rules: Ruleset) -> str:
         """Commits the changes of all dirty owners. Returns the error, or ""."""
-        owners, self._dirty = list(self._dirty), set()
+        # DNS and hostPorts come first: their clients would be refused, or wait for seconds.
+        owners = sorted(self._dirty, key=lambda owner: (owner != ("", DNS_SERVER), owner[0] != ""))
+        self._dirty = set()
         batch_size = self._owners_per_transaction or len(owners) + 1
         # Commit once even without dirty owners: new tables or changed node addresses may have to be written.
         for first in range(0, max(len(owners), 1), batch_size):
+            rules.set_incomplete(first + batch_size < len(owners))
             if error := await self._commit_batch(rules, owners[first : first + batch_size]):
                 return error
         return ""

@@ -110,6 +110,7 @@ class Ruleset:
         # The elements of the set `nodes`.
         self._nodes: set[Ip] = set()
         self._has_holding_chains = False
+        self._is_incomplete = False
         self.exposure = exposure_rules.ExposureTable(layout, self._append)
         # The changes since the last call of `take_transaction`.
         self._pending = Transaction(
@@ -140,6 +141,13 @@ class Ruleset:
             self._emit("add element" if ip in wanted else "delete element", version, f"nodes {{ {ip} }}")
         self._nodes = wanted
         self.exposure.set_nodes(wanted)
+
+    def set_incomplete(self, is_incomplete: bool) -> None:
+        """Sets whether more transactions follow. Until then, no client of a missing Service is refused."""
+        if is_incomplete != self._is_incomplete:
+            self._is_incomplete = is_incomplete
+            for family in self.layout.families:
+                self._set_chain(family.version, "incomplete", ["drop"] if is_incomplete else [])
 
     def set_frontends(self, owner: FrontendOwner, targets: Mapping[NatFrontend, NatTarget]) -> None:
         """Replaces all frontends that one owner wants with these frontends and their targets."""
