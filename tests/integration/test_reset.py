@@ -18,6 +18,7 @@ from tests.integration.machine import open_files
 from tests.integration.test_agent import ISOLATIONS, deleted, is_running, pod, running, said, seen, settings
 from tests.waiting import until
 
+RESET = [sys.executable, "-m", "orchestra.cli.main", "agent", "--reset", "--data-dir"]
 PIDFD = "anon_inode:[pidfd]"
 
 
@@ -54,8 +55,7 @@ def _is_spawner(process: Path, data_dir: Path) -> bool:
 
 def reset(data_dir: Path) -> subprocess.CompletedProcess[str]:
     """Runs the command."""
-    command = [sys.executable, "-m", "orchestra.cli.main", "agent", "--data-dir", str(data_dir), "--reset"]
-    return subprocess.run(command, capture_output=True, text=True, check=False)
+    return subprocess.run([*RESET, str(data_dir)], capture_output=True, text=True, check=False)
 
 
 def demanding(name: str, isolation: str) -> core.Pod:
@@ -132,3 +132,14 @@ async def test_reset_removes_everything_unless_an_agent_runs(tmp_path: Path, iso
         assert process_tags.leftovers(tag) == []
         assert not [folder for folder, _, _ in os.walk("/sys/fs/cgroup") if cgroups.node_group(tag) in folder]
         assert not any(_is_spawner(process, given.data_dir) for process in Path("/proc").glob("[0-9]*"))
+
+
+def test_a_reset_is_carried_out_although_nobody_reads_its_output(tmp_path: Path) -> None:
+    data_dir = tmp_path / "node"
+    (data_dir / "pods" / "left").mkdir(parents=True)
+    SpawnerFiles(data_dir).node_tag()
+    reading, writing = os.pipe()
+    os.close(reading)
+    with open(writing, "wb") as closed_pipe:
+        subprocess.run([*RESET, str(data_dir)], stdout=closed_pipe, check=False)
+    assert not data_dir.exists()

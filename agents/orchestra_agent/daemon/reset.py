@@ -133,7 +133,7 @@ def plan_reset(data_dir: Path) -> list[str]:
 
 
 async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir: Path | None = None) -> None:
-    """Prints the steps of the reset, and then carries them out. Raises: OrchestraError if an agent runs.
+    """Carries out the reset, and prints its steps. Raises: OrchestraError if an agent runs.
 
     `node_log_dir` is the folder, such as /var/log, in which the agent has kept container logs.
     """
@@ -141,19 +141,21 @@ async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir:
         print_line(f"{data_dir}: no agent has used this directory, nothing to do")
         return
     with locked(data_dir):
-        for step in plan_reset(data_dir):
-            print_line(step)
+        lines = plan_reset(data_dir)
         await stop_leftovers(data_dir)
         if not os.geteuid():
             try:
                 await asyncio.to_thread(firewalld.remove_policies)
             except OSError as error:
-                print_line(f"warning: cannot remove Orchestra's policies from firewalld: {error}")
+                lines.append(f"warning: cannot remove Orchestra's policies from firewalld: {error}")
         for left in await asyncio.to_thread(_remove, data_dir):
             why = _WHY_KEPT.get(Path(left).name, "was not created by the agent")
-            print_line(f"{left} {why}, and is kept")
+            lines.append(f"{left} {why}, and is kept")
         if node_log_dir is not None:
             node_logs.remove_if_empty(node_log_dir)
+    # Only now, because a closed pipe ends the command.
+    for line in lines:
+        print_line(line)
 
 
 def _remove(data_dir: Path) -> Sequence[str]:
