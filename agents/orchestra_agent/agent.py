@@ -64,6 +64,8 @@ class Agent:
         self.parts = AgentParts(settings, clock or SystemClock(), MasterHandler, escalation)
         self._escalation = escalation
         self.ready = asyncio.Event()
+        # How the spawner of this process's previous Agent has ended, or "".
+        self.spawner_loss = ""
         self._denial: NamespaceDenial | None = None
 
     async def run(self, stop: asyncio.Event, live: LiveSettings[AgentSettings] | None = None) -> None:
@@ -126,8 +128,9 @@ class Agent:
             await parts.allocatable.enforce(runtime)
             async with parts.root:
                 for message in (*damage_messages, *stored.damaged):
-                    event = instructions.RecordEvent("Warning", "DamagedFile", message, container="")
-                    parts.reporter.record(None, event)
+                    self._warn("DamagedFile", message)
+                if self.spawner_loss:
+                    self._warn("SpawnerLost", self.spawner_loss)
                 death_notice = self._create_death_notice(linger_s)
                 await start_tree(parts, recovered, stored, death_notice)
                 self.ready.set()
@@ -170,6 +173,9 @@ class Agent:
             parts.ports.close()
             if stop_containers:
                 unmount_kubelet_root(settings.data_dir)
+
+    def _warn(self, reason: str, message: str) -> None:
+        self.parts.reporter.record(None, instructions.RecordEvent("Warning", reason, message, container=""))
 
     def _prepare_shutdown(self, death_notice: DeathNoticeUpdater) -> AgentShutdown:
         parts = self.parts

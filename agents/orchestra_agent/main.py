@@ -72,8 +72,10 @@ async def _restart_until_stopped(
     escalation: Escalation | None,
 ) -> None:
     backoff = Backoff(initial_ms=50, limit_ms=5_000)
+    spawner_loss = ""
     while True:
         agent = Agent(live.value, escalation=escalation)
+        agent.spawner_loss = spawner_loss
         for branch in branches:
             agent.parts.root.adopt(branch)
         try:
@@ -81,6 +83,7 @@ async def _restart_until_stopped(
         except RuntimeLost as error:
             # The containers died with the spawner. The next agent starts the pods again.
             log.error("the spawner died: restarting the agent", error)
+            spawner_loss = f"All containers have ended: {error}"
         else:
             return
         with contextlib.suppress(TimeoutError):

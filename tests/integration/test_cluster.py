@@ -247,6 +247,13 @@ async def test_pods_of_a_killed_spawner_begin_again_on_their_node() -> None:
             return restarted == here and all(map(is_ready, found))
 
         await until_objects(client, POD, "default", are_restarted)
+        await until(
+            lambda: client.list("events", "default"),
+            lambda events: (
+                [each.involvedObject.name for each in events.items if each.reason == "SpawnerLost"]
+                == [victim]
+            ),
+        )
 
 
 async def test_a_killed_master_comes_back_with_everything_and_no_pod_restarts() -> None:
