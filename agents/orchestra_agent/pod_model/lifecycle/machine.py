@@ -380,6 +380,9 @@ class PodMachine:
         elif pod.stage is Stage.STOPPING:
             if takes_new_grace:
                 self._shorten_grace(event.grace_ns, now)
+        elif pod.stage is Stage.DRAINING:
+            if event.skip_drain or not event.grace_ns:
+                self._on_drained(event, now)
         elif pod.stage in (Stage.OPENING, Stage.RUNNING, Stage.RESTARTING):
             # Nodes route connections by the pod's status in the API (`is_ready_in_api`). That status may
             # still say Ready after a probe has failed here, and then the pod needs draining too.

@@ -277,10 +277,13 @@ def test_a_ready_pod_is_drained_before_it_is_told_to_stop() -> None:
 
 
 @pytest.mark.parametrize("event", [PodDeleted(5 * NS, skip_drain=True), PodDeleted(0)])
-def test_undrained_pod_stops_at_once(event: PodDeleted) -> None:
+@pytest.mark.parametrize("is_draining", [False, True])
+def test_undrained_pod_stops_at_once(event: PodDeleted, is_draining: bool) -> None:
     bench = Bench(plan())
     bench.tell(SandboxOpened())
     bench.start()
+    if is_draining:
+        assert AwaitDrain() in bench.tell(PodDeleted(30 * NS))
     out = bench.tell(event)
     assert (SignalContainer("a", 1, 15) if event.grace_ns else KillContainer("a", 1)) in out
 
