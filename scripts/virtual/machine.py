@@ -11,6 +11,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
@@ -25,6 +26,8 @@ HOST = "debian"
 # The first three bytes of the addresses of `lan`.
 LAN = "192.168.77"
 WAIT_SECONDS = 1800
+# Below the tests' time limit, so that a failure shows the console.
+_UNTIL_SECONDS = 600
 POLL_SECONDS = 0.5
 # Linux 7.2 panics when it opens a tap device, so the guest gets a raw socket on the far end of a veth pair. That
 # socket takes no packets above the MTU, and this machine itself must stay silent there.
@@ -32,6 +35,25 @@ _CABLE = """link add name {port} up master lan gso_max_segs 1 type veth peer nam
 link set dev {port}-end arp off addrgenmode none
 link set dev {port}-end up"""
 _CORES = itertools.cycle(sorted(os.sched_getaffinity(0)))
+# The signal for a parent's death comes when the thread that has started the child ends.
+_LASTING_THREAD = ThreadPoolExecutor(1)
+
+
+def start_child(
+    words: Sequence[str], folder: Path, output: IO[bytes] | None = None
+) -> subprocess.Popen[bytes]:
+    """Starts a program that dies with this process. It outlives a Ctrl-C, so that logs can still be fetched."""
+    command = ["setpriv", "--pdeathsig", "KILL", *words]
+    return _LASTING_THREAD.submit(
+        lambda: subprocess.Popen(
+            command,
+            cwd=folder,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+        )
+    ).result()
 
 
 def start_kernel(
@@ -50,15 +72,11 @@ def start_kernel(
         f"uml_dir={folder}", "con=null", "ssl=null", "con0=null,fd:1", "quiet",
         "dummy.numdummies=0", "ifb.numifbs=0", f"ubd2r={folder}/idle", *options,
     ]  # fmt: skip
-    # In a session of its own, the kernel outlives a Ctrl-C, so that the caller can still fetch logs.
-    kernel = subprocess.Popen(
-        words, stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True
-    )
+    kernel = start_child(words, folder, console)
     # Linux shares the processors among sessions. Outside, each master, agent and container has its own, so the
     # machine gets the weight of about ten. Source: sched(7).
-    autogroup = Path(f"/proc/{kernel.pid}/autogroup")
-    if os.geteuid() == 0 and autogroup.exists():
-        autogroup.write_text("-10")
+    with suppress(FileNotFoundError, PermissionError):
+        Path(f"/proc/{kernel.pid}/autogroup").write_text("-10")
     return kernel
 
 
@@ -188,10 +206,10 @@ class Machine:
 
     def until(self, problem: str, holds: Callable[[], object]) -> None:
         """Polls, since no connection outlasts a reboot."""
-        end = time.monotonic() + WAIT_SECONDS
+        end = time.monotonic() + _UNTIL_SECONDS
         while not holds():
             expect(self._kernel and self._kernel.poll() is None, f"{problem}: the kernel has ended")
             if time.monotonic() > end:
                 console = (self.folder / "console").read_text(errors="replace")[-1000:]
-                raise Failed(f"{problem} after {WAIT_SECONDS} s. The console:\n{console}")
+                raise Failed(f"{problem} after {_UNTIL_SECONDS} s. The console:\n{console}")
             time.sleep(POLL_SECONDS)

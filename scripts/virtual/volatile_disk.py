@@ -8,19 +8,17 @@ import signal
 import subprocess
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
 from scripts.harness.tour import expect
 from scripts.virtual import image
+from scripts.virtual.machine import start_child
 from scripts.virtual.node_machine import DATA_DIR, NodeMachine
 
 # The guest's name for the disk.
 DEVICE = "nbd0"
 _FIRST_PORT = 10800
-# nbdkit 1.32 shuts down when the thread that has started it ends.
-_LASTING_THREAD = ThreadPoolExecutor(1)
 
 
 class VolatileDiskNode(NodeMachine):
@@ -46,10 +44,7 @@ class VolatileDiskNode(NodeMachine):
             "--pidfile=data.pid", "--filter=cache", "--filter=fua", "file", "data", "cache=writeback",
             "fuamode=discard",
         ]  # fmt: skip
-        server = _LASTING_THREAD.submit(
-            subprocess.Popen, words, cwd=self.folder, stdin=subprocess.DEVNULL, start_new_session=True
-        ).result()
-        self._disk_server = server
+        server = self._disk_server = start_child(words, self.folder)
         while not (self.folder / "data.pid").exists():
             expect(server.poll() is None, "nbdkit has ended")
             time.sleep(0.02)

@@ -2,11 +2,9 @@
 
 from contextlib import closing
 
-import pytest
-
 from orchestra.objects.volumes import MIRRORED_CLASS
 from scripts.harness.walking import walk
-from scripts.virtual import install_steps, mesh_steps, node_image, supplies
+from scripts.virtual import install_steps, mesh_steps, supplies
 from scripts.virtual.image import image
 from scripts.virtual.machine import lan
 from scripts.virtual.mirror_cluster import mirror_cluster, until
@@ -16,25 +14,19 @@ from tests.integration.kernel.marks import ON_KERNEL
 pytestmark = ON_KERNEL
 
 
-@pytest.fixture
-def node_system():
-    """Builds the nodes' disk while the test still has the machine's network."""
-    node_image.system_image()
-
-
 def test_an_installation_serves_its_database_again_after_a_reboot(tmp_path):
     downloads = image(), supplies.supplies(), supplies.build_wheel(tmp_path)
     with lan(), closing(install_steps.Site(*downloads, tmp_path)) as site:
         assert walk(site, install_steps.FIRST_MACHINE_STEPS, "install")
 
 
-def test_pods_talk_over_the_kernels_wireguard(node_system, tmp_path):
+def test_pods_talk_over_the_kernels_wireguard(tmp_path):
     steps = (mesh_steps.joins, mesh_steps.matches_wg, mesh_steps.connects, mesh_steps.rotates)
     with mesh_steps.sites(tmp_path) as sites:
         assert walk(sites, steps, "mesh")
 
 
-def test_a_mirrored_volume_fails_over_with_its_last_write(node_system, tmp_path):
+def test_a_mirrored_volume_fails_over_with_its_last_write(tmp_path):
     with mirror_cluster(tmp_path, volatile_disks=True) as cluster:
         writer.start_writer(cluster, MIRRORED_CLASS)
         writer.wait_until_redundant(cluster)
