@@ -36,7 +36,7 @@ _START = "attach a, attach b, connect a 1+follow b 1, initialize a, promote a, w
 _RELINK = "connect a 1+follow b 1"
 _BACK_TO_A = "connect b 1+follow a 1, demote b+promote a"
 # Each episode begins and ends with two equal copies, and "a" as the primary. They share their devices,
-# because creating those takes most of the time in an emulated machine.
+# because creating those takes most of the time in a virtual machine.
 _SCRIPTS = {
     "disk errors": (
         # With the policy `mark`, a comparison hides the error, and the write is lost in the end.
