@@ -118,6 +118,8 @@ class Task:
     # For a move to a class with another folder: that folder, and the copies that have arrived in it.
     folder: str = ""
     carried: list[str] = field(default_factory=list)
+    # Whether a move has read from a failed file system. The copy may lack files, so the old data is kept.
+    is_rescue: bool = False
 
 
 @dataclass(slots=True)
@@ -227,7 +229,7 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
     was_held = _hold_reason(read_copies(volume).task)
     fields = {name: value for name, value in asdict(copies).items() if value}
     # 0.7.0 lacks these fields, and rejects a record with an unknown field.
-    for name in ("folder", "carried"):
+    for name in ("folder", "carried", "is_rescue"):
         if copies.task and not fields["task"][name]:
             del fields["task"][name]
     for chore in fields.get("chores", ()):

@@ -188,15 +188,15 @@ async def test_a_stopped_file_system_is_rescued_but_neither_replicated_nor_resta
     # The kernel counts the error a moment later.
     await until(lambda: readings.read_file_system(str(source), None).errors)
 
-    def copy(command: CopyCommand) -> None:
-        transfer_locally(
+    def copy(command: CopyCommand):
+        return transfer_locally(
             lambda frames: send_tree(frames, source, disk.folder / "hashes", copy_policy(command, None)),
             lambda frames: frames.send(end=receive_tree(frames, target, tmp_path / "hashes", budget)),
         )
 
     with pytest.raises(OrchestraError, match="the replica is kept"):
         copy(CopyCommand(is_replication=True))
-    copy(CopyCommand())
+    assert copy(CopyCommand()).is_rescue
     assert (target / "file").read_text() == "precious"
 
 

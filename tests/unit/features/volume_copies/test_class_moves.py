@@ -85,6 +85,16 @@ async def test_a_move_that_fails_leaves_everything_as_it_was(site, fault: str, s
     await check_everything_is_in(site, "volumes")
 
 
+@pytest.mark.parametrize("failed", ["n1", "n3"], ids=["the data's", "a snapshot's"])
+async def test_a_move_from_a_stopped_file_system_keeps_the_old_folder(site, failed: str) -> None:
+    await start(site)
+    site.stopped_file_systems = {failed}
+    before = dict(site.disks[failed, "a"])
+    await ask(site, RECLASS, "ssd")
+    assert (await claim_class(site), site.disks[failed, "a"].keys() >= before.keys()) == ("ssd", True)
+    assert "kept in volumes/a" in read_copies(await site.volume("a")).ended.message
+
+
 @pytest.mark.parametrize(("name", "why"), [("plain", "would lose its replica"), ("none", "no StorageClass")])
 async def test_an_unsuitable_class_is_refused(site, name: str, why: str) -> None:
     await start(site)

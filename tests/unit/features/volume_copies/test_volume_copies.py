@@ -51,6 +51,7 @@ class Site:
         self.disks = defaultdict(dict)
         # What fails, by node or by volume, and how long a copy takes.
         self.refusals, self.copy_seconds = {}, 1
+        self.stopped_file_systems = set()
         self.pause_seconds = 0
 
     async def lead(self, up=NODES, after_planned_stop=False):
@@ -93,7 +94,11 @@ class Site:
                 raise BadRequest(why)
             if command.target:
                 home(receiver, commands[-1][1].home_folder or present)[command.target] = rows
-            return CopyResult(checksum=str(rows), pause_seconds=self.pause_seconds)
+            return CopyResult(
+                checksum=str(rows),
+                pause_seconds=self.pause_seconds,
+                is_rescue=node in self.stopped_file_systems,
+            )
         if command.verb in (CopyCommand.RETIRE, CopyCommand.INSTALL) and "data" in disk:
             disk[command.target] = disk.pop("data")
         if command.verb == CopyCommand.INSTALL:
@@ -510,6 +515,19 @@ async def test_a_move_takes_all_claims_of_the_pod_or_none(site, fails_at):
     assert site.disks[node, "b"]["data"] == ("last",)
     ended = read_copies(await site.volume("a")).ended
     assert ('claim "b": broken' if fails_at is not None else 'with claim "b", claim "c"') in ended.message
+
+
+@pytest.mark.parametrize("class_", ["once", "twice"])
+async def test_a_move_from_a_stopped_file_system_keeps_the_old_data(site, class_):
+    await site.add(a=class_)
+    site.write("a", "precious")
+    site.stopped_file_systems = {"n1"}
+    await site.move("a", "n3")
+    await asyncio.sleep(LONG)
+    copies = read_copies(await site.volume("a"))
+    (kept,) = copies.snapshots
+    assert (await site.places("a"), site.disks["n1", "a"][kept.folder]) == ({"n3"}, ("precious",))
+    assert f"kept as snapshot {kept.name}" in copies.ended.message
 
 
 async def test_a_move_to_a_node_without_room_for_the_pod_is_refused(site):

@@ -80,6 +80,7 @@ def send_tree(frames: FrameStream, root: Path, cache_file: Path, policy: CopyPol
     result.checksum = checksum
     result.size = sum(entry.size for entry in sender.receiver_tree.values())
     result.sent = sender.sent
+    result.is_rescue = is_stopped
     return result
 
 

@@ -5,6 +5,7 @@ copied there first. Nothing in the old home changes until one write has switched
 task can fail at any time. Chores then clear the home that is no longer needed.
 """
 
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -105,11 +106,16 @@ def plan(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
         return replace(step, on_success=partial(_with_class, step, task))
     if preparation := _preparation(observed, copies, task):
         entry, groups = preparation
-        recorded = Write(replace(copies, task=replace(task, carried=[*task.carried, entry], problem="")))
-        step = replace(step, commands=groups, on_success=lambda result: recorded)
+        step = replace(step, commands=groups, on_success=partial(_record_preparation, copies, task, entry))
     elif task.stage == record.INSTALLING:
         step = replace(step, on_success=partial(_switch, observed, copies, task))
     return observed.run_or_wait(replace(step, commands=[_in_new_home(each, task) for each in step.commands]))
+
+
+def _record_preparation(copies: Copies, task: Task, entry: str, result: CopyResult) -> Write:
+    is_rescue = task.is_rescue or result.is_rescue
+    task = replace(task, carried=[*task.carried, entry], problem="", is_rescue=is_rescue)
+    return Write(replace(copies, task=task))
 
 
 def _with_class(step: RunCopyCommands, task: Task, result: CopyResult) -> Write:
@@ -118,16 +124,21 @@ def _with_class(step: RunCopyCommands, task: Task, result: CopyResult) -> Write:
     return replace(write, storage_class=task.name) if write.node else write
 
 
-def _switch(observed: VolumeObserved, copies: Copies, task: Task, result: CopyResult) -> Write:
+def _old_home_cleanups(observed: VolumeObserved, copies: Copies) -> Iterator[Cleanup]:
     old_folder = _folder_of(observed)
     for node in sorted({observed.node, *copies.nodes()}):
         folders = [COPY_FOLDER, *(each.folder for each in copies.snapshots if each.node == node)]
         if node == observed.node:
             folders.append(volumes.DATA_FOLDER)
         if node == observed.node or len(folders) > 1 or observed.is_replicated:
-            copies.chores.append(
-                Cleanup(node, f"the volume's files in {old_folder}", folders, home=old_folder)
-            )
+            yield Cleanup(node, f"the volume's files in {old_folder}", folders, home=old_folder)
+
+
+def _switch(observed: VolumeObserved, copies: Copies, task: Task, result: CopyResult) -> Write:
+    if task.is_rescue:
+        task.summary = f"{tasks.RESCUE_WARNING} in {volumes.home_of(observed.volume)}"
+    else:
+        copies.chores += list(_old_home_cleanups(observed, copies))
     for copy, node in _new_places(observed, copies, task):
         copy.node = node
     copies.replica_node = copies.replica.node if copies.replica else ""

@@ -44,6 +44,7 @@ from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 # Begins the id of a move that `handovers` has started.
 HANDOVER_PREFIX: Final = "drain-"
+RESCUE_WARNING: Final = "its file system had failed, so files may be missing, and the old data is kept"
 # A task fails after this many consecutive errors that an agent has reported.
 AGENT_ERRORS_MAX: Final = 3
 # It also fails after this many consecutive failures of any kind.
@@ -310,6 +311,7 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
         snapshot = observed.new_snapshot(task.name, task.node, task.id)
         copies.snapshots.append(replace(snapshot, size=result.size, checksum=result.checksum))
         return succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
+    task.is_rescue |= result.is_rescue and task.verb == record.MOVE
     if wait_for_group(observed, task):
         return Write(copies)
     source = _source(observed, copies, task)
@@ -377,8 +379,10 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
             succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
     chore = Cleanup(observed.node, f"the data from before the {record.title(task)}")
-    if task.verb != record.MOVE:
+    if task.verb != record.MOVE or task.is_rescue:
         chore.keep = observed.new_snapshot(f"before-{task.verb}-{task.id}", observed.node, task.id)
+        if task.is_rescue:
+            task.summary = f"{RESCUE_WARNING} as snapshot {chore.keep.name}"
     elif record.COPY_SECONDS in observed.parameters and not copies.replica and not copies.replica_node:
         # The old data of a moved, replicated volume becomes its replica. Only the StorageClass of a
         # replicated volume has COPY_SECONDS.
