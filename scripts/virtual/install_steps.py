@@ -177,13 +177,14 @@ def _left_behind(site: Site, name: str) -> set[str]:
 
 def uninstalls(site: Site) -> str:
     """orchestra uninstall"""
-    site.type(site.second, "orchestra uninstall --yes --timeout 15m")
-    site.first.run("orchestra delete node two")
+    if "two" in site.bare:
+        site.type(site.second, "orchestra uninstall --yes --timeout 15m")
+        site.first.run("orchestra delete node two")
     said = site.type(site.first, "orchestra uninstall --yes --timeout 15m")
     kept = re.search(r"the claim shop/\S+ stays in (\S+)", said)
     expect(kept, said)
     site.first.run(f"test -s {kept[1]}/PG_VERSION && rm -r /var/lib/orchestra-agent")
-    for name in site.machines:
+    for name in site.bare:
         left = _left_behind(site, name)
         expect(not left, f"{len(left)} things are left on {name}: {sorted(left)[:40]}")
     return "the volume is kept; no other file, process, unit, mount, control group, link, route or nft table is left"
@@ -196,5 +197,5 @@ def counts(site: Site) -> str:
     return "\n".join([f"{len(site.typed)} commands in {total:.0f} s", *lines])
 
 
-FIRST_MACHINE_STEPS = (boots, installs, runs_compose, serves, reboots)
-STEPS = (*FIRST_MACHINE_STEPS, joins, uninstalls, counts)
+STEPS = (boots, installs, runs_compose, serves, reboots, joins, uninstalls, counts)
+FIRST_MACHINE_STEPS = tuple(step for step in STEPS if step is not joins)

@@ -16,6 +16,8 @@ def wheel(tmp_path_factory):
     return build_wheel(tmp_path_factory.mktemp("wheel"))
 
 
-@pytest.mark.parametrize("row", ["firewalld", pytest.param("container", marks=pytest.mark.exhaustive)])
+# CI installs and reboots in `kernel/test_machines.py`, and runs firewalld in `network/test_firewalld.py`.
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("row", ["firewalld", "container"])
 def test_a_project_is_served_from_the_installation_over_a_reboot_and_nothing_is_left(row, wheel, tmp_path):
     assert run_row(ROWS[row], wheel, tmp_path), (tmp_path / "cluster").read_text()

@@ -105,7 +105,7 @@ def check_objects(before: Objects, now: Objects) -> None:
 @needs_root
 @needs("curl", "haproxy", "kubectl", "ip", "nft", "wg", "wireguard-go", "restic", "node", "oidc-provider")
 @pytest.mark.usefixtures("backup_folder")
-@pytest.mark.parametrize("release", exhaustive_except(VERSIONS[-2:], VERSIONS), indirect=True)
+@pytest.mark.parametrize("release", exhaustive_except(VERSIONS[-1:], VERSIONS), indirect=True)
 async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_path: Path) -> None:
     has_rest_api = is_at_least(release.name, "0.5.0")
     has_mesh = is_at_least(release.name, "0.6.0")

@@ -15,7 +15,7 @@ _FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
 # The files at these paths take minutes each. They start first, so that the run does not end by waiting for one.
 _SLOW_PATHS = (
     "tests/integration/kernel/",
-    "tests/integration/test_systems.py",
+    "tests/integration/year/",
     "tests/integration/fleet/",
     "tests/released/",
     "tests/chaos/",

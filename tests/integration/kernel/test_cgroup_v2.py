@@ -11,6 +11,7 @@ from tests.integration.kernel.marks import ON_KERNEL
 pytestmark = ON_KERNEL
 
 _LIMITS = "tests/integration/test_limits.py"
+_RESIZE = "tests/conformance/test_sig_node_resize.py"
 _SELECTIONS = {
     "mission": ["tests/mission"],
     "limits-pause-resize": [
@@ -19,7 +20,11 @@ _SELECTIONS = {
         f"--deselect={_LIMITS}::test_other_limits_hold_without_a_memory_controller",
         "tests/conformance/test_resources.py::test_who_takes_more_memory_than_its_limit_is_oom_killed",
         "tests/integration/features/compose/test_lifecycle.py::test_pause_and_signals_reach_one_container_of_a_pod",
-        "tests/conformance/test_sig_node_resize.py",
+        f"{_RESIZE}::test_resize_burstable_6_containers",
+        f"{_RESIZE}::test_resize_below_the_memory_in_use_changes_nothing",
+        f"{_RESIZE}::test_resize_pod_level_resources",
+        # Pods without namespaces have the same cgroups.
+        "-knot [host]",
     ],
 }
 

@@ -14,7 +14,7 @@ from tests.integration.kernel.marks import ON_KERNEL
 pytestmark = ON_KERNEL
 
 
-def test_an_installation_serves_its_database_again_after_a_reboot(tmp_path):
+def test_an_installation_serves_its_database_again_after_a_reboot_and_is_removed_whole(tmp_path):
     downloads = image(), supplies.supplies(), supplies.build_wheel(tmp_path)
     with lan(), closing(install_steps.Site(*downloads, tmp_path)) as site:
         assert walk(site, install_steps.FIRST_MACHINE_STEPS, "install")
