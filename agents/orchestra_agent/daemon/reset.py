@@ -142,20 +142,22 @@ async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir:
         return
     with locked(data_dir):
         lines = plan_reset(data_dir)
-        await stop_leftovers(data_dir)
-        if not os.geteuid():
-            try:
-                await asyncio.to_thread(firewalld.remove_policies)
-            except OSError as error:
-                lines.append(f"warning: cannot remove Orchestra's policies from firewalld: {error}")
-        for left in await asyncio.to_thread(_remove, data_dir):
-            why = _WHY_KEPT.get(Path(left).name, "was not created by the agent")
-            lines.append(f"{left} {why}, and is kept")
-        if node_log_dir is not None:
-            node_logs.remove_if_empty(node_log_dir)
-    # Only now, because a closed pipe ends the command.
-    for line in lines:
-        print_line(line)
+        try:
+            await stop_leftovers(data_dir)
+            if not os.geteuid():
+                try:
+                    await asyncio.to_thread(firewalld.remove_policies)
+                except OSError as error:
+                    lines.append(f"warning: cannot remove Orchestra's policies from firewalld: {error}")
+            for left in await asyncio.to_thread(_remove, data_dir):
+                why = _WHY_KEPT.get(Path(left).name, "was not created by the agent")
+                lines.append(f"{left} {why}, and is kept")
+            if node_log_dir is not None:
+                node_logs.remove_if_empty(node_log_dir)
+        finally:
+            # Only now, because a closed pipe ends the command.
+            for line in lines:
+                print_line(line)
 
 
 def _remove(data_dir: Path) -> Sequence[str]:
