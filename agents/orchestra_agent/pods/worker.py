@@ -319,7 +319,7 @@ class PodWorker(MessageActor[Message]):
             event = events.PodDeleted(
                 grace_s * NS_PER_SECOND,
                 # Without a connection, the master's confirmation of the drain could not arrive.
-                skip_drain=not self._context.reporter.connected,
+                skip_drain=not (self._context.reporter.connected or self.state.deleted),
                 # Services route to a pod whose stored status is ready, even if its probe has failed since.
                 is_ready_in_api=is_ready(pod),
                 extra_drain_ns=self._context.drain_delay_ns,
