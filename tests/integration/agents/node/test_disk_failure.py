@@ -171,8 +171,9 @@ async def test_a_frozen_file_system_blocks_only_the_probes_own_process(disk: Loo
     assert os.listdir(folder) == ["lost+found"]
 
 
+@pytest.mark.parametrize("shown_as", ["stopped", "read-only"])
 async def test_a_stopped_file_system_is_rescued_but_neither_replicated_nor_restarted_on(
-    disk: LoopDisk, tmp_path: Path
+    disk: LoopDisk, tmp_path: Path, shown_as: str
 ) -> None:
     source = disk.folder / "data"
     source.mkdir()
@@ -183,10 +184,13 @@ async def test_a_stopped_file_system_is_rescued_but_neither_replicated_nor_resta
     monitor = DiskMonitor(disk.folder, lambda: None)
     assert await monitor.is_data_dir_writable()
     run("mount", "-oremount,errors=remount-ro", disk.folder)
-    Path(f"/sys/fs/ext4/{disk.name}/trigger_fs_error").write_text("test")
+    if shown_as == "read-only":
+        run("mount", "-oremount,ro", disk.folder)
+    else:
+        Path(f"/sys/fs/ext4/{disk.name}/trigger_fs_error").write_text("test")
+        # The kernel counts the error a moment later.
+        await until(lambda: readings.read_file_system(str(source), None).errors)
     assert not await monitor.is_data_dir_writable()
-    # The kernel counts the error a moment later.
-    await until(lambda: readings.read_file_system(str(source), None).errors)
 
     def copy(command: CopyCommand):
         return transfer_locally(

@@ -92,7 +92,7 @@ async def test_a_move_from_a_stopped_file_system_keeps_the_old_folder(site, fail
     before = dict(site.disks[failed, "a"])
     await ask(site, RECLASS, "ssd")
     assert (await claim_class(site), site.disks[failed, "a"].keys() >= before.keys()) == ("ssd", True)
-    assert "kept in volumes/a" in read_copies(await site.volume("a")).ended.message
+    assert "stays in volumes/a on n1" in read_copies(await site.volume("a")).ended.message
 
 
 @pytest.mark.parametrize(("name", "why"), [("plain", "would lose its replica"), ("none", "no StorageClass")])

@@ -527,7 +527,7 @@ async def test_a_move_from_a_stopped_file_system_keeps_the_old_data(site, class_
     copies = read_copies(await site.volume("a"))
     (kept,) = copies.snapshots
     assert (await site.places("a"), site.disks["n1", "a"][kept.folder]) == ({"n3"}, ("precious",))
-    assert f"kept as snapshot {kept.name}" in copies.ended.message
+    assert f"had failed; the old data becomes snapshot {kept.name}" in copies.ended.message
 
 
 async def test_a_move_to_a_node_without_room_for_the_pod_is_refused(site):

@@ -53,7 +53,10 @@ def send_tree(frames: FrameStream, root: Path, cache_file: Path, policy: CopyPol
     `cache_file` caches the block hashes of the files in `root`. Raises: OrchestraError, OSError.
     """
     file_system = read_file_system(str(root), None)
-    is_stopped = file_system is not None and file_system.is_stopped
+    # Btrfs, and ext4 in older kernels, show a failure only as "ro". A backup may be of any read-only mount.
+    is_stopped = file_system is not None and (
+        file_system.is_stopped or (file_system.is_read_only and not policy.allows_inconsistency)
+    )
     if is_stopped and policy.needs_sound_source:
         raise OrchestraError("the volume's file system has failed, so the replica is kept as it is")
     hash_cache = tree.load_hashes(cache_file)

@@ -135,10 +135,12 @@ def _old_home_cleanups(observed: VolumeObserved, copies: Copies) -> Iterator[Cle
 
 
 def _switch(observed: VolumeObserved, copies: Copies, task: Task, result: CopyResult) -> Write:
+    cleanups = list(_old_home_cleanups(observed, copies))
     if task.is_rescue:
-        task.summary = f"{tasks.RESCUE_WARNING} in {volumes.home_of(observed.volume)}"
+        place = f"{volumes.home_of(observed.volume)} on {', '.join(each.node for each in cleanups)}"
+        tasks.add_to_summary(task, f"the old data stays in {place}, until you remove it by hand")
     else:
-        copies.chores += list(_old_home_cleanups(observed, copies))
+        copies.chores += cleanups
     for copy, node in _new_places(observed, copies, task):
         copy.node = node
     copies.replica_node = copies.replica.node if copies.replica else ""

@@ -299,6 +299,8 @@ def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> Co
     commands = observed.copy_commands(
         sender=copies.replica.node, source=COPY_FOLDER, receiver=node, target=COPY_FOLDER
     )
+    for _, command in commands:
+        command.is_replication = True
     return observed.run_or_wait(
         RunCopyCommands(_RELOCATION_FAILURE_KEY, [commands], partial(_record_relocation, copies))
     )

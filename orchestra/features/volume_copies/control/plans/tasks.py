@@ -44,7 +44,7 @@ from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 # Begins the id of a move that `handovers` has started.
 HANDOVER_PREFIX: Final = "drain-"
-RESCUE_WARNING: Final = "its file system had failed, so files may be missing, and the old data is kept"
+_RESCUE_WARNING: Final = "files may be missing, because the file system had failed"
 # A task fails after this many consecutive errors that an agent has reported.
 AGENT_ERRORS_MAX: Final = 3
 # It also fails after this many consecutive failures of any kind.
@@ -307,11 +307,13 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
     """Records that the copying of the current stage has finished."""
     task.problem = ""
     task.summary = f"checksum {result.checksum[:16]}" if result.checksum else ""
+    task.is_rescue |= result.is_rescue and task.verb == record.MOVE
+    if task.is_rescue or result.is_rescue:
+        add_to_summary(task, _RESCUE_WARNING)
     if task.verb == record.SNAPSHOT:
         snapshot = observed.new_snapshot(task.name, task.node, task.id)
         copies.snapshots.append(replace(snapshot, size=result.size, checksum=result.checksum))
         return succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
-    task.is_rescue |= result.is_rescue and task.verb == record.MOVE
     if wait_for_group(observed, task):
         return Write(copies)
     source = _source(observed, copies, task)
@@ -373,7 +375,7 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     if result.kept:
         aside = _displaced_data_snapshot(observed, task)
         copies.snapshots.append(aside)
-        task.summary = f"{task.summary}; the data that was there is snapshot {aside.name}".removeprefix("; ")
+        add_to_summary(task, f"the data that was there is snapshot {aside.name}")
     if task.verb == record.RESTORE and task.node == observed.node:
         return replace(
             succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
@@ -382,7 +384,7 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     if task.verb != record.MOVE or task.is_rescue:
         chore.keep = observed.new_snapshot(f"before-{task.verb}-{task.id}", observed.node, task.id)
         if task.is_rescue:
-            task.summary = f"{RESCUE_WARNING} as snapshot {chore.keep.name}"
+            add_to_summary(task, f"the old data becomes snapshot {chore.keep.name} once its disk works")
     elif record.COPY_SECONDS in observed.parameters and not copies.replica and not copies.replica_node:
         # The old data of a moved, replicated volume becomes its replica. Only the StorageClass of a
         # replicated volume has COPY_SECONDS.
@@ -394,6 +396,10 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     copies.chores.append(Cleanup(task.node, "what was left of earlier copies", [COPY_FOLDER]))
     done = succeed(copies, task, "VolumeMoved", f"has moved from node {observed.node} to {task.node}")
     return replace(done, node=task.node, new_data=True)
+
+
+def add_to_summary(task: Task, text: str) -> None:
+    task.summary = f"{task.summary}; {text}".removeprefix("; ")
 
 
 def succeed(copies: Copies, task: Task, reason: str, message: str) -> Write:
