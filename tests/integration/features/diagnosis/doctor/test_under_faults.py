@@ -14,6 +14,7 @@ from scripts.harness.diagnosis import COMMANDS, Answer
 from tests.integration.clusters import cluster_of
 from tests.integration.etcd_server import EtcdServer
 from tests.needs import needs_pod_network
+from tests.variants import exhaustive_except
 from tests.waiting import until_blocking
 
 pytestmark = needs_pod_network
@@ -68,7 +69,7 @@ def wait_until_named(cluster, *words):
 
 
 @pytest.mark.parametrize("role", ["follower", pytest.param("leader", marks=pytest.mark.exhaustive)])
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", exhaustive_except(["KILL", "PARTITION", "LOSS"], KINDS))
 def test_a_fault_of_a_node_and_a_master(cluster, kind, role):
     inject, is_outage = FAULTS[kind]
     leader = cluster.leader()

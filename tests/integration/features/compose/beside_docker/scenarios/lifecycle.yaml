@@ -1,4 +1,5 @@
 # What survives each command: the container's own files, its log and its state.
+exhaustive: true
 files:
   compose.yaml: |
     x-counter: &counter

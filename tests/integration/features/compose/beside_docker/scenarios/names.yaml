@@ -1,4 +1,5 @@
 # The scope of each kind of name, within a project and across two. Each server answers with who it is.
+exhaustive: true
 files:
   compose.yaml: |
     x-server: &server
