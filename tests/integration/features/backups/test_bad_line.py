@@ -99,7 +99,7 @@ async def test_a_backup_and_a_restore_continue_after_a_crash(victim, bucket, tmp
                 assert (folder / "rows").read_text() == "damaged"
                 await site.type("backup restore data")
         assert (folder / "rows").read_bytes() == content
-        assert "snapshots/_" not in await site.type("get pv -o yaml")
+        await until(lambda: site.type("get pv -o yaml"), lambda volumes: "snapshots/_" not in volumes)
 
 
 @pytest.mark.exhaustive
