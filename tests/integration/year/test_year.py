@@ -195,32 +195,25 @@ async def rebuild_from_the_bucket(operator, rng):
     await operator.back_up()
 
 
-EVENTS = [
-    update,
-    scale,
-    drain,
-    new_card,
-    down_and_up,
-    fresh_clone,
-    mistaken_deletion,
-    deleted_file,
-    bucket_outage,
-    rebuild_on_the_same_disks,
-    rebuild_from_the_bucket,
-]
+OWN_EVENTS = [update, scale, drain, new_card, rebuild_on_the_same_disks, rebuild_from_the_bucket]
+# tests/integration/features/backups also has each of these, with one application.
+REPEATED_EVENTS = [down_and_up, fresh_clone, mistaken_deletion, deleted_file, bucket_outage]
 
 
 @pytest.mark.parametrize(
-    "rounds",
+    "events",
     [
-        pytest.param(1, marks=pytest.mark.timeout(1200)),
-        pytest.param(5, marks=[pytest.mark.exhaustive, pytest.mark.timeout(3600)]),
+        pytest.param(OWN_EVENTS, id="short", marks=pytest.mark.timeout(1200)),
+        pytest.param(
+            (OWN_EVENTS + REPEATED_EVENTS) * 5,
+            id="long",
+            marks=[pytest.mark.exhaustive, pytest.mark.timeout(3600)],
+        ),
     ],
 )
 @pytest.mark.parametrize("seed", seeds())
-async def test_no_row_is_lost_in_a_year(seed, rounds, bucket, tmp_path):  # noqa: F811
+async def test_no_row_is_lost_in_a_year(seed, events, bucket, tmp_path):  # noqa: F811
     rng = random.Random(seed)
-    events = rng.sample(EVENTS * rounds, len(EVENTS) * rounds)
     async with bad_line(bucket) as line, open_site(tmp_path, nodes=len(NODES)) as site:
         site.registry.push(f"library/{IMAGE_WITH_VOLUME}:latest", [busybox()], {"Volumes": {"/data": {}}})
         operator = Operator(site, line)
@@ -228,7 +221,7 @@ async def test_no_row_is_lost_in_a_year(seed, rounds, bucket, tmp_path):  # noqa
         await operator.check_and_write()
         await operator.enable_backups()
         operator.note_backup()
-        for number, event in enumerate(events):
+        for number, event in enumerate(rng.sample(events, len(events))):
             await operator.check_and_write()
             print(f"\n# {number + 1}: {event.__name__}")
             await event(operator, rng)
