@@ -60,7 +60,8 @@ async def vault(site):
     project = site.project(f"vault{len(os.listdir(site.root))}", VAULT, FILES)
     await project.type("compose up -d")
     yield project
-    await project.type("compose down")
+    # After a mere `compose down`, the backups of later tests would still save its folders.
+    await project.type(f"delete namespace {project.path.name}")
 
 
 async def running_pods(site, namespace):
