@@ -228,26 +228,43 @@ def cluster(tmp_path, monkeypatch):
         yield cluster
 
 
-def test_everything_renews_in_a_running_cluster_whose_clock_moves_by_decades(cluster):
+def check_renewals_while_running(cluster, *jumps):
     def containers():
         return [pod["status"]["containerStatuses"][0]["containerID"] for pod in cluster.pods()]
 
     before = until(containers)
-    # The last step passes 2038, and 2050, where X.509 changes its format of dates.
-    for seconds in (400 * DAY, 10 * YEAR, 30 * YEAR):
+    for seconds in jumps:
         cluster.clock.advance(seconds)
         cluster.check()
     assert containers() == before
-    cluster.check_that_the_revoked_node_stays_out()
 
 
-def test_a_cluster_comes_back_by_itself_after_years_without_power(cluster):
+def check_returns_after_years_without_power(cluster):
     # The Ingress's certificate is due from its 55th day on.
     cluster.clock.advance(54 * DAY)
     cluster.check()
     for seconds in (400 * DAY, 12 * YEAR):
         cluster.switch_off_for(seconds)
         cluster.check()
+
+
+def test_everything_renews_over_decades_with_and_without_power(cluster):
+    """The two scenarios share a cluster, which is costly to create."""
+    # This passes 2038, and 2050, where X.509 changes its format of dates.
+    check_renewals_while_running(cluster, 30 * YEAR)
+    check_returns_after_years_without_power(cluster)
+    cluster.check_that_the_revoked_node_stays_out()
+
+
+@pytest.mark.exhaustive
+def test_everything_renews_in_a_running_cluster_whose_clock_moves_by_decades(cluster):
+    check_renewals_while_running(cluster, 400 * DAY, 10 * YEAR, 30 * YEAR)
+    cluster.check_that_the_revoked_node_stays_out()
+
+
+@pytest.mark.exhaustive
+def test_a_cluster_comes_back_by_itself_after_years_without_power(cluster):
+    check_returns_after_years_without_power(cluster)
     cluster.check_that_the_revoked_node_stays_out()
 
 
