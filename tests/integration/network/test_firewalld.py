@@ -20,9 +20,10 @@ pytestmark = [needs_pod_network, needs("firewalld-files")]
 _BUS = """<busconfig><type>system</type><listen>unix:path=/run/dbus/system_bus_socket</listen>
 <policy context="default"><allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy>
 </busconfig>"""
+# /usr is writable so that Python can cache firewalld's modules, which every `firewall-cmd` would compile again.
 _MOUNT = """
-mkdir "$2/upper" "$2/work"
-mount -t overlay -o "lowerdir=$1/usr:/usr" overlay /usr
+mkdir "$2/upper" "$2/work" "$2/usr-upper" "$2/usr-work"
+mount -t overlay -o "lowerdir=$1/usr:/usr,upperdir=$2/usr-upper,workdir=$2/usr-work" overlay /usr
 mount -t overlay -o "lowerdir=$1/etc:/etc,upperdir=$2/upper,workdir=$2/work" overlay /etc
 mount -t tmpfs tmpfs /run
 mkdir /run/dbus
