@@ -3,8 +3,6 @@
 Until the other modules are imported, Ctrl-C ends the process at once instead of with a traceback.
 """
 
-import atexit
-import gc
 import os
 import signal
 import sys
@@ -20,17 +18,12 @@ def main() -> int:
     """
     if sys.getfilesystemencoding() != "utf-8" and not sys.flags.utf8_mode:
         os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])
-    if sys.argv[1:2] not in (["master"], ["agent"]):
-        # Imports leave almost no garbage, and searching them for it takes 6% of a command's processor time.
-        gc.set_threshold(50_000)
-    elif os.path.exists("/sys/fs/selinux/enforce"):
+    if sys.argv[1:2] in (["master"], ["agent"]) and os.path.exists("/sys/fs/selinux/enforce"):
         from orchestra.base.system.selinux import leave_init_domain
 
         leave_init_domain()
     from orchestra.cli.main import main as run
 
-    # The search for cyclic garbage at exit takes up to a fifth of a short command's processor time.
-    atexit.register(gc.freeze)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     code = run()
     if "asyncio" not in sys.modules:

@@ -4,6 +4,8 @@ Exit codes: 0 success, 1 the request failed, 2 wrong usage, 130 interrupted, 141
 exited, 143 ended by SIGTERM or SIGHUP.
 """
 
+import atexit
+import gc
 import os
 import signal
 import sys
@@ -44,6 +46,7 @@ First steps:
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line. Returns the exit code."""
     arguments = list(sys.argv[1:] if argv is None else argv)
+    _collect_rarely()
     _open_closed_streams()
     _configure_grpcio()
     _escape_proxy_logins()
@@ -58,6 +61,15 @@ def main(argv: Sequence[str] | None = None) -> int:
         with windows_console.ansi_escapes_enabled():
             return _run_command_line(arguments)
     return _run_command_line(arguments)
+
+
+def _collect_rarely() -> None:
+    """Saves searches for cyclic garbage that find almost none: among the imports, and at exit.
+
+    Each kind takes up to a fifth of the processor time of a short command, or of a master's start.
+    """
+    gc.set_threshold(50_000)
+    atexit.register(gc.freeze)
 
 
 def _configure_grpcio() -> None:
