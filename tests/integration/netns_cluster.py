@@ -19,6 +19,7 @@ from typing import Any
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO
 from orchestra.cli.invocation import Invocation
 from orchestra.cli.main import parse_command_line
+from orchestra_agent.runtime.launcher import clear_leftovers
 from scripts.harness.network import Network
 from scripts.harness.released_code import is_released_code_running
 from tests.integration.clusters import PATIENT_COMMAND
@@ -83,6 +84,9 @@ class NetnsCluster:
         # Each step runs even if another fails: the worker's next test needs the network's name.
         with contextlib.ExitStack() as steps:
             steps.callback(self.network.remove)
+            # Pods outlive their agent, and their cgroups outlive even the worker's namespaces.
+            for lock in self.directory.glob("*/agent.lock"):
+                steps.callback(clear_leftovers, lock.parent)
             for name in self._running:
                 steps.callback(self.stop, name)
 

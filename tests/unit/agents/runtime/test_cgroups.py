@@ -307,7 +307,7 @@ def test_without_control_groups_all_methods_do_nothing(tmp_path: Path) -> None:
 
 def test_groups_of_a_dead_spawner_are_removed_from_every_hierarchy(tmp_path: Path) -> None:
     mounted = tmp_path / "memory"
-    left = mounted / "somewhere" / "else" / NODE
+    left = mounted / "system.slice" / "orchestra-agent.service" / NODE
     (left / "pod" / "main.1").mkdir(parents=True)
     other = mounted / node_group(TAG + 1)
     other.mkdir()

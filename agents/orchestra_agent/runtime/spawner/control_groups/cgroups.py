@@ -47,6 +47,11 @@ def node_group(node_tag: int) -> str:
     return f"orchestra-{node_tag:x}"
 
 
+def _is_node_group(name: str) -> bool:
+    prefix, _, tag = name.partition("-")
+    return prefix == "orchestra" and bool(tag) and not tag.strip("0123456789abcdef")
+
+
 def group_of(container: str) -> str:
     """Returns the name of a container's cgroup: `POD/CONTAINER.RUN` for `POD/CONTAINER/RUN`."""
     return ".".join(container.rsplit("/", 1))
@@ -419,4 +424,4 @@ def clear(node_tag: int, proc: str = "/proc/self") -> None:
         for folder, children, _ in os.walk(point):
             if name in children:
                 cgroupfs.remove(f"{folder}/{name}", cgroupfs.REMOVE_TIMEOUT_S)
-                children.remove(name)
+            children[:] = [each for each in children if not _is_node_group(each)]
