@@ -87,9 +87,13 @@ def last_releases_wheel(folder):
     return write_wheel(folder, "orchestra-cluster", f"{LAST_RELEASE}.dev0", files, requirements)
 
 
-async def test_pods_requests_and_writes_go_on(tmp_path):
+@pytest.mark.parametrize(
+    "machine_count",
+    [pytest.param(3, id="masters"), pytest.param(4, id="masters-and-worker", marks=pytest.mark.exhaustive)],
+)
+async def test_pods_requests_and_writes_go_on(tmp_path, machine_count):
     code = old_code()
-    with Machines(tmp_path, 4) as machines:
+    with Machines(tmp_path, machine_count) as machines:
         laptop = Laptop(tmp_path, machines)
 
         async def type_with_release(line):

@@ -132,6 +132,25 @@ def test_emptying_a_folder_spares_mounts_and_kept_volumes(tmp_path):
     assert (tmp_path / "photos/cat").exists()
 
 
+def check_upgrades_of_node(first, second, folder):
+    """The node goes back from a version that reaches no master, and keeps one that works."""
+    mute = {
+        "orchestra_agent/masters/session/master_session.py": (
+            "\nMasterSession.run = lambda self: asyncio.Event().wait()\n"
+        )
+    }
+    broken = unpack_version(second, wheel_of(folder, "9.1", mute))
+    said = second.root(f"{broken} --upgrade --timeout 20s", 1)
+    assert re.search(r"is back on .*has not reached a master", said)
+    second.root("rm -r /var/tmp/newer")
+    newer = unpack_version(second, wheel_of(folder, "9.2"))
+    assert "runs 9.2" in second.root(f"{newer} --upgrade --settle 1s && rm -r /var/tmp/newer")
+    assert "9.2" in first.root("orchestra get node pi2")
+    second.root("cd /opt/orchestra/current/bin && mv python away")
+    assert "the checkout of 9.2" in second.root(f"{ORCHESTRA} install", 1)
+    second.root("cd /opt/orchestra/current/bin && mv away python")
+
+
 @needs("kubectl", "haproxy", "curl")
 async def test_a_machine_becomes_a_cluster_takes_a_node_and_gives_both_up(tmp_path):
     with Machines(tmp_path, 2) as machines:
@@ -159,6 +178,7 @@ async def test_a_machine_becomes_a_cluster_takes_a_node_and_gives_both_up(tmp_pa
         await first.until("orchestra image ls 2>&1 | grep -c orchestra-check", "0")
         assert "orchestra-check" not in first.root("orchestra get pods,services,pvc,pv -A")
         assert second.root("grep -rlF orc1. /etc/orchestra", 1) == ""
+        check_upgrades_of_node(first, second, tmp_path)
         assert "orchestra delete node pi2" in second.root("orchestra uninstall --yes")
         assert second.traces() == set()
         first.pi("orchestra delete node pi2")
@@ -339,27 +359,6 @@ async def test_an_installed_machine_grows_to_three_masters_that_a_fleet_manages(
         assert "pi1" not in second.root("orchestra member list; orchestra get nodes; orchestra user list")
         await laptop.type("orchestra fleet remove pi1 --force && orchestra fleet reset --yes")
         assert second.traces() == third.traces() == set()
-
-
-async def test_a_node_goes_back_from_a_version_that_reaches_no_master(tmp_path):
-    with Machines(tmp_path, 2) as machines:
-        first, second = (Terminal(machines, name) for name in machines.names)
-        second.root(f"{ORCHESTRA} install --join {join_string(first.root(f'{ORCHESTRA} install'))}")
-        mute = {
-            "orchestra_agent/masters/session/master_session.py": (
-                "\nMasterSession.run = lambda self: asyncio.Event().wait()\n"
-            )
-        }
-        broken = unpack_version(second, wheel_of(tmp_path, "9.1", mute))
-        said = second.root(f"{broken} --upgrade --timeout 20s", 1)
-        assert re.search(r"is back on .*has not reached a master", said)
-        second.root("rm -r /var/tmp/newer")
-        assert "runs 9.2" in second.root(
-            f"{unpack_version(second, wheel_of(tmp_path, '9.2'))} --upgrade --settle 1s"
-        )
-        assert "9.2" in first.root("orchestra get node pi2")
-        second.root("rm /opt/orchestra/current/bin/python")
-        assert "the checkout of 9.2" in second.root(f"{ORCHESTRA} install", 1)
 
 
 async def test_a_compose_project_finds_its_volume_after_a_reinstallation(tmp_path):
