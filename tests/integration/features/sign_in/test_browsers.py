@@ -134,6 +134,7 @@ async def test_a_refusal_by_the_provider_or_the_cluster_is_explained(site):
         await expect_text(page, "has not verified the email address")
 
 
+@pytest.mark.exhaustive
 async def test_a_client_with_authelias_defaults_signs_in(site):
     scopes = site.provider.scopes
     await site.provider.update(has_claims_in_token=False, scopes="openid email profile groups")

@@ -14,6 +14,7 @@ from tests.integration.features.sign_in.published import expect_text, published_
 from tests.needs import needs
 
 pytestmark = [
+    pytest.mark.exhaustive,
     pytest.mark.asyncio(loop_scope="module"),
     needs(PROGRAM, "haproxy", "kubectl", "java", "keycloak"),
 ]

@@ -147,6 +147,11 @@ async def test_enable_refuses_settings_that_cannot_work(master, provider, tmp_pa
         assert error in err
     assert not (await master.owner.sign_in_status()).providers
 
+    await master.good(f"sign-in enable {good} --client-secret-file {tmp_path}/wrong --force")
+    code, out, _ = await master.run("sign-in status")
+    assert code == 1
+    assert "does not accept its secret" in out
+
 
 async def test_administrators_get_in_while_the_provider_hangs(tmp_path, provider):
     await provider.update(state="hanging")

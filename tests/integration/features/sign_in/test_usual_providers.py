@@ -76,6 +76,10 @@ async def test_claims_that_only_user_info_has(master, provider):
     with pytest.raises(Unauthorized, match="none of the cluster's current keys"):
         await user_of(master, tokens.id_token)
 
+    await master.good(f"sign-in enable {provider.enable_flags} --allow-unverified-email")
+    tokens, _ = await log_in(master, provider, "unverified")
+    assert await user_of(master, tokens.id_token) == ["unverified@example.com", "admins"]
+
 
 async def test_user_info_of_another_user_is_not_used(master, provider):
     documents = {"/me": json.dumps({"sub": "ann", **USERS["ann"]})}
