@@ -19,7 +19,7 @@ from tests.integration.features.dashboard.visits import (
 )
 from tests.waiting import until
 
-pytestmark = MARKS
+pytestmark = [*MARKS, pytest.mark.batch("dashboard")]
 
 
 async def test_the_logs_of_several_pods_are_followed_together_and_searched(site):
@@ -99,20 +99,28 @@ async def test_a_workload_is_scaled_restarted_rolled_back_and_deleted(site, kind
         await expect(page.get_by_text(f"This {kind} does not exist")).to_be_visible()
 
 
-async def test_the_editor_marks_each_mistake_at_its_line_and_saves_what_it_has_shown(site):
+# A part of a manifest, its wrong replacement, and words of the message. The cluster finds one, and the page the other.
+MISTAKES = [
+    ("name: main", "name: Main_", "RFC 1123"),
+    ("terminationMessagePolicy: File", "terminationMessagePolicy: File: x", "Nested mappings"),
+]
+MORE_MISTAKES = [
+    ("replicas: 1", "replicas: many", "expected a whole number"),
+    ("replicas: 1", "replicas: -1", "greater than or equal to 0"),
+    ("dnsPolicy:", "dnsPolicie:", "unknown field"),
+    ("restartPolicy: Always", "dnsPolicy: Default", "unique"),
+]
+
+
+@pytest.mark.parametrize(
+    "mistakes", [MISTAKES, pytest.param(MORE_MISTAKES, marks=pytest.mark.exhaustive)], ids=["some", "more"]
+)
+async def test_the_editor_marks_each_mistake_at_its_line_and_saves_what_it_has_shown(site, mistakes):
     async with site.namespace(workload("web")) as namespace:
         await site.run(f"rollout status deploy/web -n {namespace}")
         async with site.visit(f"object/apps/Deployment/{namespace}/web/manifest") as page:
             manifest = editor(page)
             text = await text_of(manifest)
-            mistakes = [
-                ("replicas: 1", "replicas: many", "expected a whole number"),
-                ("replicas: 1", "replicas: -1", "greater than or equal to 0"),
-                ("name: main", "name: Main_", "RFC 1123"),
-                ("dnsPolicy:", "dnsPolicie:", "unknown field"),
-                ("terminationMessagePolicy: File", "terminationMessagePolicy: File: x", "Nested mappings"),
-                ("restartPolicy: Always", "dnsPolicy: Default", "unique"),
-            ]
             for right, wrong, words in mistakes:
                 await paste(manifest, text.replace(right, wrong))
                 await expect(page.locator(".mistakes")).to_contain_text(words)

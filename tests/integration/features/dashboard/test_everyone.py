@@ -20,7 +20,7 @@ from tests.integration.features.dashboard.visits import (
     workload,
 )
 
-pytestmark = MARKS
+pytestmark = [*MARKS, pytest.mark.batch("dashboard")]
 LONG = "a-name-that-goes-on-and-on-without-any-place-to-break"
 
 

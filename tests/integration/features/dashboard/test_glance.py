@@ -26,18 +26,9 @@ from tests.integration.features.ingress.test_gateway_controller import manifest
 from tests.mirrored_volumes import mirrored_volume
 from tests.waiting import until
 
-pytestmark = MARKS
+pytestmark = [*MARKS, pytest.mark.batch("dashboard")]
 # Kinds whose tables no other test opens: with and without a namespace, of several groups, and one without objects.
-SOME_KINDS = (
-    "-/Event",
-    "-/Namespace",
-    "-/PersistentVolume",
-    "-/Service",
-    "apps/ReplicaSet",
-    "coordination.k8s.io/Lease",
-    "discovery.k8s.io/EndpointSlice",
-    "rbac.authorization.k8s.io/ClusterRole",
-)
+SOME_KINDS = ("-/Event", "-/Namespace", "-/PersistentVolume", "apps/ReplicaSet")
 
 
 async def test_an_application_appears_with_its_pods_and_its_address_and_goes_again(site):

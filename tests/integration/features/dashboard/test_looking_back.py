@@ -15,7 +15,7 @@ from tests.integration.features.dashboard.visits import MARKS, button, go, site_
 from tests.needs import needs_pod_network
 from tests.waiting import until
 
-pytestmark = MARKS
+pytestmark = [*MARKS, pytest.mark.batch("dashboard")]
 
 
 def plot(page, title):

@@ -66,7 +66,7 @@ async def expect_clean_for_the_next_user(page, link):
         await expect_clean(page)
 
 
-@pytest.mark.parametrize("end", ["sign-out", "revocation"])
+@pytest.mark.parametrize("end", ["sign-out", pytest.param("revocation", marks=pytest.mark.exhaustive)])
 async def test_the_next_user_finds_nothing_in_any_tab(site, end):
     async with (
         site.namespace(workload("web")) as namespace,

@@ -29,7 +29,7 @@ from tests.integration.features.dashboard.visits import (
 from tests.needs import needs, needs_root
 from tests.waiting import until
 
-pytestmark = MARKS
+pytestmark = [*MARKS, pytest.mark.batch("dashboard")]
 TOKEN = "Object.entries(localStorage).find(([key]) => key.startsWith('orchestra-token'))[1]"
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import re
 
+import pytest
 from playwright.async_api import expect
 
 from orchestra.features.ingress.model.exposing import addresses_of, port_of
@@ -12,7 +13,7 @@ from tests.integration.features.ingress.haproxy.rig import Connection
 from tests.needs import needs
 from tests.waiting import until
 
-pytestmark = [*MARKS, needs("haproxy")]
+pytestmark = [*MARKS, needs("haproxy"), pytest.mark.batch("dashboard")]
 SERVER = """
 import http.server
 class Status(http.server.BaseHTTPRequestHandler):
