@@ -204,6 +204,7 @@ async def test_networks_decide_who_reaches_whom(project, tmp_path):
     assert await output(folder, "run --rm app wget -qO- database") == "db"
 
 
+@pytest.mark.exhaustive
 @needs("nginx")
 async def test_two_projects_meet_in_an_external_network(project):
     gateway = project("gateway", "nginx:alpine", "example/whoami")
@@ -331,6 +332,7 @@ async def test_a_project_of_many_files_gets_its_limits_and_devices(project):
     await until(lambda: output(folder, "logs backup"), lambda log: "is backed up" in log)
 
 
+@pytest.mark.exhaustive
 @needs("kubectl", "nginx")
 async def test_printed_manifests_run_with_kubectl(site, project, tmp_path):
     folder = project("reverse_proxy", "nginx:alpine", "example/whoami", "httpd:2.4", folder_name="kubectl")

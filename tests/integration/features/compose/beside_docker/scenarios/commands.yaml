@@ -1,4 +1,5 @@
 # The output and the exit status of `run`, `exec`, `wait` and `up`.
+exhaustive: true
 files:
   extra/file: mounted
   compose.yaml: |
