@@ -34,6 +34,7 @@ from tests.integration.features.chaos.scene import (
 from tests.integration.netns_cluster import ORCHESTRA, run_in_process
 from tests.integration.network import as_nobody
 from tests.needs import needs, needs_root
+from tests.variants import exhaustive_except
 from tests.waiting import until
 
 pytestmark = [needs_root, needs("ip", "nft", "newuidmap", "slirp4netns")]
@@ -168,7 +169,7 @@ class TestAsRoot:
         assert (await until_ended(client, fault)).message == ""
         assert fault_tables() == []
 
-    @pytest.mark.parametrize("kind", ["KILL", "FREEZE", "PARTITION"])
+    @pytest.mark.parametrize("kind", exhaustive_except(["KILL"], ["KILL", "FREEZE", "PARTITION"]))
     async def test_the_record_outlives_the_leader(self, client: Client, kind: str) -> None:
         async with injected(client, kind, leader=True) as fault:
             await until(

@@ -3,6 +3,8 @@
 import socket
 from pathlib import Path
 
+import pytest
+
 from scripts.site_network.ipv6 import add_ipv6
 from scripts.site_network.layout import Lan, PublicMachine
 from tests.integration.features.mesh.clusters import addresses, wait_for_kinds, wait_for_pods_to_connect
@@ -82,6 +84,7 @@ def test_machines_at_home_join_a_master_on_the_vm(tmp_path: Path):
         )
 
 
+@pytest.mark.exhaustive
 def test_the_vm_joins_a_cluster_at_home(tmp_path: Path):
     with SitesCluster(tmp_path, SITES) as cluster:
         vm = add_ipv6(cluster.network, [VM, HOME, CAFE])["vm"]

@@ -124,6 +124,7 @@ def test_relays_at_the_ends_own_sites_carry_everything_and_are_reported_only_whi
         wait_for_kinds(cluster, {("pi2", "pc1"): "relayed"})
 
 
+@pytest.mark.exhaustive
 def test_two_sites_may_have_the_same_addresses(tmp_path: Path):
     sites = [PublicMachine("vm"), Lan("home", ["pi"]), Lan("office", ["pc"])]
     with SitesCluster(tmp_path, sites) as cluster:

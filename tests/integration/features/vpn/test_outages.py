@@ -105,7 +105,7 @@ def test_expiry_needs_no_agent_and_a_removal_reaches_a_returning_agent(tmp_path:
     [
         [Lan("home", ["vm", "pi"])],
         pytest.param([PublicMachine("vm"), Lan("home", ["pi"])], marks=pytest.mark.exhaustive),
-        [CloudVm("vm"), Lan("home", ["pi"])],
+        pytest.param([CloudVm("vm"), Lan("home", ["pi"])], marks=pytest.mark.exhaustive),
     ],
     ids=["one-lan", "two-sites", "cloud"],
 )

@@ -69,7 +69,7 @@ def wait_until_named(cluster, *words):
 
 
 @pytest.mark.parametrize("role", ["follower", pytest.param("leader", marks=pytest.mark.exhaustive)])
-@pytest.mark.parametrize("kind", exhaustive_except(["KILL", "PARTITION", "LOSS"], KINDS))
+@pytest.mark.parametrize("kind", exhaustive_except(["PARTITION"], KINDS))
 def test_a_fault_of_a_node_and_a_master(cluster, kind, role):
     inject, is_outage = FAULTS[kind]
     leader = cluster.leader()

@@ -137,7 +137,7 @@ class Maker:
         return name, f"{target}?{query}&q=later" if "q" in request.parameters else f"{target}?{query}"
 
 
-@pytest.mark.parametrize("seed", exhaustive_except(range(2), range(6)))
+@pytest.mark.parametrize("seed", exhaustive_except([1], range(6)))
 async def test_haproxy_routes_as_the_model_says(rig: Rig, seed: int) -> None:
     maker, hosts, outcomes = Maker(seed, has_conditions=seed % 3 > 0), {}, set()
     await rig.services(*SERVICES)
