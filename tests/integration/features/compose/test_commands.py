@@ -311,6 +311,15 @@ async def test_an_attached_up_ends_with_the_tests(site):
     await folder.type("compose down")
 
 
+async def test_an_attached_up_leaves_out_a_service_with_attach_false(site):
+    text = services(loud=service("echo shown"), silent=service("echo hidden", attach=False))
+    folder = site.project("unattached", text)
+    said = (await folder.type("compose up")).out
+    assert ("shown" in said, "hidden" in said) == (True, False)
+    await until(lambda: folder.type("compose logs silent"), lambda said: "hidden" in said.out)
+    await folder.type("compose down")
+
+
 async def test_an_attached_up_loses_no_line_of_a_log_that_is_rotated(site):
     # These 70 MB exceed the five files of 10 MiB that a node keeps.
     folder = site.project("flood", services(app=service("yes $(printf %0999d 1) | head -n 70000")))
