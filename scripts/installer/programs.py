@@ -219,6 +219,7 @@ _FOR_BENCHMARKS = (
 _NOT_FOR_TESTS = (
     *_FOR_BENCHMARKS,
     "vm-arm64",
+    "keycloak",
     "cert-manager",
     "device-plugins",
     "conformance-images",
