@@ -9,7 +9,7 @@ import pytest_asyncio
 
 from orchestra.features.backups.control.recovery.catalog import locked
 from orchestra.features.backups.control.restoring.history import SourceName
-from orchestra.objects.kinds import POD
+from orchestra.objects.kinds import NAMESPACE, POD
 from orchestra_agent.volumes.persistent_volumes.folder_names import HALF_RESTORED
 from tests.integration.features.backups.restic_clusters import PASSWORD
 from tests.integration.features.backups.test_folders import mounted
@@ -52,6 +52,21 @@ async def shell(project, service, script):
 async def site(tmp_path_factory):
     async with open_site(tmp_path_factory.mktemp("site"), nodes=1) as opened:
         yield opened
+
+
+@pytest_asyncio.fixture(autouse=True, loop_scope="module")
+async def clean_up(site):
+    """Keeps later tests from saving this test's projects, and the master from retrying their sources."""
+
+    async def namespaces():
+        return {each.metadata.name for each in (await site.client.list(NAMESPACE)).items}
+
+    before = await namespaces()
+    yield
+    await site.client.backups.disable()
+    for name in await namespaces() - before:
+        await site.client.delete(NAMESPACE, "", name)
+    await until(namespaces, before.issuperset)
 
 
 async def test_files_volumes_and_a_deleted_project_come_back(site, tmp_path):
@@ -131,8 +146,6 @@ async def test_files_volumes_and_a_deleted_project_come_back(site, tmp_path):
     assert "backup restore ./uploads" in str((await site.client.backups.report()).problems)
     await photos.type("backup restore ./uploads")
     await until(site.client.backups.report, lambda report: "backup restore" not in str(report), seconds=15)
-    await photos.type("backup disable")
-    await photos.type("delete namespace photos")
 
 
 WIKI = """
