@@ -16,6 +16,7 @@ from orchestra.cli.daemons import agent
 from orchestra.cli.daemons import master_flags as master
 from orchestra.cli.flags import GLOBAL_FLAGS, Flag
 from tests.integration.api_master import serving
+from tests.variants import exhaustive_except
 from tests.waiting import DEADLINE_SECONDS
 
 SEED = 1
@@ -105,8 +106,8 @@ def line_of(command: Command) -> str:
     )
 
 
-def absurd(verb: str) -> Iterator[list[str]]:
-    """Command lines of a verb, each with one mistake."""
+def absurd(verb: str, values_of_global_flags: int = VALUES_EACH) -> Iterator[list[str]]:
+    """Command lines of a verb, each with one mistake. All commands share the global flags, so fewer values may do."""
     chance = random.Random(f"{SEED} {verb}")
     count = 0
     for command in commands(verb):
@@ -115,7 +116,8 @@ def absurd(verb: str) -> Iterator[list[str]]:
             f for f in (*command.flags, *GLOBAL_FLAGS) if f.name not in ("server", "help", "v")
         ]
         for flag in (*flags, None):
-            for value in chance.sample(VALUES, VALUES_EACH):
+            values = chance.sample(VALUES, VALUES_EACH)
+            for value in values[:values_of_global_flags] if flag in GLOBAL_FLAGS else values:
                 count += 1
                 words = line_of(command).replace("%d", str(count)).split()
                 at = words.index("--") if "--" in words else len(words)
@@ -124,7 +126,10 @@ def absurd(verb: str) -> Iterator[list[str]]:
 
 
 @pytest.mark.parametrize("verb", [verb for verb in main.VERBS if verb not in PROCESSES])
-async def test_no_command_line_crashes(verb: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("values_of_global_flags", exhaustive_except([1], [1, VALUES_EACH]))
+async def test_no_command_line_crashes(
+    verb: str, values_of_global_flags: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
     monkeypatch.setenv("EDITOR", "true")
@@ -140,7 +145,7 @@ async def test_no_command_line_crashes(verb: str, tmp_path: Path, monkeypatch: p
 
         for made in ("create -f m.yaml", "create deploy d --replicas=0 -- sleep 1", "run p -- sleep 1"):
             assert await typed(made.split()) == (0, "")
-        for words in absurd(verb):
+        for words in absurd(verb, values_of_global_flags):
             code, said = await typed(words)
             assert code in (0, 1, 2), (words, said)
             assert "defect of orchestra" not in said, (words, said)

@@ -12,6 +12,7 @@ import pytest
 from tests.conformance.place import container
 from tests.images import busybox, registry
 from tests.integration.local_user import User
+from tests.integration.netns_cluster import run_in_process
 from tests.integration.network import as_nobody
 from tests.needs import needs_root
 from tests.waiting import until_blocking
@@ -47,11 +48,13 @@ def test_nothing_runs_on_the_users_files_unasked_and_pods_start_once_the_machine
             containers = {"initContainers": [main], "containers": [{"name": "after", "command": ["true"]}]}
         spec = {"restartPolicy": "Never", "volumes": [{"name": "cache", "emptyDir": {}}], **containers}
         manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
-        user.type("apply -f -", stdin=json.dumps(manifest))
+        (tmp_path / "pod.json").write_text(json.dumps(manifest))
+        run_in_process(f"--server={server}", "apply", "-f", str(tmp_path / "pod.json"))
 
     def wait_for(name: str, text: str) -> None:
         until_blocking(
-            lambda: user.type(f"get pod {name} -o jsonpath={{.status}}"), lambda seen: text in seen
+            lambda: run_in_process(f"--server={server}", "get", "pod", name, "-ojsonpath={.status}"),
+            lambda seen: text in seen,
         )
 
     limit_namespaces(0)
@@ -65,6 +68,7 @@ def test_nothing_runs_on_the_users_files_unasked_and_pods_start_once_the_machine
         started = user.type("up -d --agents=1")
         try:
             assert REMEDY in started
+            server = user.records()[0]["servers"]["m1"]
             create("image", tidy, cache, f"{images.address}/tools:1")
             create("init", tidy, cache, f"{images.address}/tools:1", is_init=True)
             create("short-name", tidy, cache, "tools:1")

@@ -248,49 +248,54 @@ async def move(cluster: LocalCluster, names: Collection[str], *, told: Collectio
         await cluster.restart(master)
 
 
-async def test_masters_whose_addresses_change_keep_their_data_and_their_place() -> None:
+async def test_masters_fall_silent_and_change_their_addresses() -> None:
+    """The scenarios share a cluster, because its start costs more than they do."""
     async with cluster_of(0, masters=3, keep=False) as (cluster, client):
-        await client.create(service("before"))
-        leader = (await cluster.leader()).name
-        one, other = (name for name in cluster.masters if name != leader)
-
-        # One of them: it finds the others where they were, and they hear from it where it is.
-        await move(cluster, [one], told=[one])
-        await until_members(client, lambda all_: all_[one].peer_addresses[0].startswith("127.78."))
-        async with patient_client(cluster.servers[leader]) as at_leader:
-            await until_members(at_leader, lambda all_: all_[one].active)
-        said = await typed(cluster.server, "member", "list")
-        assert said.count("127.78.") == 1
-        await typed(cluster.server, "member", "move-leader", one)
-
-        # A majority: it finds itself again by the new list that each of them is given.
-        await move(cluster, [leader, other], told=cluster.masters)
-        await until_members(
-            client, lambda all_: all(each.peer_addresses[0].startswith("127.78.") for each in all_.values())
-        )
-        assert (await client.get(SERVICE, "default", "before")).metadata.name == "before"
-        await client.create(service("after"))
-        await cluster.leader()
+        await _a_silent_master_is_named_and_told(cluster)
+        await _moved_masters_keep_their_data_and_their_place(cluster, client)
 
 
-async def test_what_is_wrong_with_a_master_is_named_and_told() -> None:
-    async with cluster_of(0, masters=3, keep=False) as (cluster, _):
-        leader = await cluster.leader()
-        gone = next(master for master in cluster.masters.values() if master is not leader)
-        assert gone.pid
-        async with patient_client(cluster.servers[leader.name]) as at_leader:
-            # One that has never run is not called unreachable.
-            await has_vote(at_leader, gone.name)
-        # Stopped, not ended: it is not started again by itself.
-        os.kill(gone.pid, signal.SIGSTOP)
-        async with patient_client(cluster.servers[leader.name]) as at_leader:
-            await until_members(at_leader, lambda all_: all_[gone.name].reason == "Unreachable")
-            assert "it does not answer" in (await members(at_leader))[gone.name].problem
-            await told(at_leader, gone.name, "Unreachable")
-            os.kill(gone.pid, signal.SIGCONT)
-            await until_members(at_leader, lambda all_: all_[gone.name].reason == "")
-            await told(at_leader, gone.name, "MasterHealthy")
-        assert "Unreachable" in await typed(cluster.server, "get", "events")
+async def _moved_masters_keep_their_data_and_their_place(cluster: LocalCluster, client: Client) -> None:
+    await client.create(service("before"))
+    leader = (await cluster.leader()).name
+    one, other = (name for name in cluster.masters if name != leader)
+
+    # One of them: it finds the others where they were, and they hear from it where it is.
+    await move(cluster, [one], told=[one])
+    await until_members(client, lambda all_: all_[one].peer_addresses[0].startswith("127.78."))
+    async with patient_client(cluster.servers[leader]) as at_leader:
+        await until_members(at_leader, lambda all_: all_[one].active)
+    said = await typed(cluster.server, "member", "list")
+    assert said.count("127.78.") == 1
+    await typed(cluster.server, "member", "move-leader", one)
+
+    # A majority: it finds itself again by the new list that each of them is given.
+    await move(cluster, [leader, other], told=cluster.masters)
+    await until_members(
+        client, lambda all_: all(each.peer_addresses[0].startswith("127.78.") for each in all_.values())
+    )
+    assert (await client.get(SERVICE, "default", "before")).metadata.name == "before"
+    await client.create(service("after"))
+    await cluster.leader()
+
+
+async def _a_silent_master_is_named_and_told(cluster: LocalCluster) -> None:
+    leader = await cluster.leader()
+    gone = next(master for master in cluster.masters.values() if master is not leader)
+    assert gone.pid
+    async with patient_client(cluster.servers[leader.name]) as at_leader:
+        # One that has never run is not called unreachable.
+        await has_vote(at_leader, gone.name)
+    # Stopped, not ended: it is not started again by itself.
+    os.kill(gone.pid, signal.SIGSTOP)
+    async with patient_client(cluster.servers[leader.name]) as at_leader:
+        await until_members(at_leader, lambda all_: all_[gone.name].reason == "Unreachable")
+        assert "it does not answer" in (await members(at_leader))[gone.name].problem
+        await told(at_leader, gone.name, "Unreachable")
+        os.kill(gone.pid, signal.SIGCONT)
+        await until_members(at_leader, lambda all_: all_[gone.name].reason == "")
+        await told(at_leader, gone.name, "MasterHealthy")
+    assert "Unreachable" in await typed(cluster.server, "get", "events")
 
 
 async def told(client: Client, master: str, reason: str) -> None:

@@ -75,7 +75,7 @@ def application(name: str, *command: str) -> str:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def admin(tmp_path_factory):
-    async with cluster_of(1, masters=3, keep=False, agent_flags=["--images=ignore"]) as (cluster, client):
+    async with cluster_of(1, masters=2, keep=False, agent_flags=["--images=ignore"]) as (cluster, client):
         name = "extension-apiserver-authentication"
         await until_objects(client, CONFIG_MAP, "kube-system", lambda all_: f"kube-system/{name}" in all_)
         front_proxy = (await client.get(CONFIG_MAP, "kube-system", name)).data["requestheader-client-ca-file"]

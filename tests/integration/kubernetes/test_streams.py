@@ -43,7 +43,7 @@ both_ways = pytest.mark.parametrize("way", [{}, SPDY], ids=["websocket", "spdy"]
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def admin(tmp_path_factory):
     flags = ["--node-log-dir=log", "--images=ignore"]
-    async with cluster_of(1, masters=3, keep=False, agent_flags=flags) as (cluster, client):
+    async with cluster_of(1, masters=2, keep=False, agent_flags=flags) as (cluster, client):
         await run(
             client, "web", ["python3", "-c", SERVER], labels={"a": "b"}, ports=[{"containerPort": 8080}]
         )

@@ -94,10 +94,7 @@ def cluster(tmp_path):
         yield made
 
 
-@pytest.mark.parametrize(
-    "seconds", [0, pytest.param(600, marks=[pytest.mark.exhaustive, pytest.mark.timeout(1200)])]
-)
-def test_a_cut_and_the_absence_of_the_master_restart_nothing(cluster, seconds):
+def check_that_a_cut_and_the_absence_of_the_master_restart_nothing(cluster, seconds):
     before = processes(cluster)
     cluster.network.link("pi1", up=False)
     until(lambda: ready(cluster), lambda found: found in ([("web", "pi2")], [("web", "pi3")]))
@@ -117,7 +114,7 @@ def test_a_cut_and_the_absence_of_the_master_restart_nothing(cluster, seconds):
     assert processes(cluster) == before
 
 
-def test_an_agent_that_stops_its_pods_returns_their_lease(cluster):
+def check_that_an_agent_that_stops_its_pods_returns_their_lease(cluster):
     before = processes(cluster)
     cluster.stop("pi1")
     registrations = cluster.log_of("pi1").count("registered")
@@ -136,6 +133,16 @@ def test_an_agent_that_stops_its_pods_returns_their_lease(cluster):
     cluster.cli(*patch, '{"metadata": {"finalizers": null}}')
     # An agent that stops its pods returns the lease, so nothing waits for its expiry.
     until(lambda: dict(ready(cluster)), lambda found: found["set"] != "pi1")
+
+
+@pytest.mark.parametrize(
+    "seconds", [0, pytest.param(600, marks=[pytest.mark.exhaustive, pytest.mark.timeout(1200)])]
+)
+def test_pods_outlast_outages_and_move_when_their_agent_stops_them(cluster, seconds):
+    """The scenarios share a cluster, because its start costs more than they do."""
+    check_that_a_cut_and_the_absence_of_the_master_restart_nothing(cluster, seconds)
+    wait_for_terms(cluster)
+    check_that_an_agent_that_stops_its_pods_returns_their_lease(cluster)
 
 
 @pytest.mark.exhaustive

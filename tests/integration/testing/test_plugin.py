@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.network import as_nobody
 from tests.integration.testing.leftovers import enclosure
-from tests.integration.testing.projects import ROOT, check_readme_test, run_pytest
+from tests.integration.testing.projects import ROOT, check_readme_test, readme_test, run_pytest
 from tests.needs import needs, needs_pod_network, needs_root
 from tests.waiting import until_blocking
 
@@ -80,6 +80,14 @@ def test_a_run_without_a_cluster_imports_nothing(tmp_path):
 @needs_root
 @needs("newuidmap", "slirp4netns", "nft")
 def test_the_readme_as_an_ordinary_user(tmp_path):
+    assert "1 passed" in run_pytest(tmp_path, readme_test(), user="equipped")
+
+
+# In CI, test_installing.py checks the same report as root.
+@pytest.mark.exhaustive
+@needs_root
+@needs("newuidmap", "slirp4netns", "nft")
+def test_an_ordinary_user_learns_why_the_readme_fails_with_one_replica(tmp_path):
     check_readme_test(tmp_path, user="equipped")
 
 
