@@ -12,7 +12,7 @@ import pytest_asyncio
 
 from orchestra.client import Client
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.objects.kinds import NAMESPACE
+from orchestra.objects.kinds import NAMESPACE, POD
 from tests.conformance.place import Place, message
 from tests.integration.clusters import cluster_of, patient_client
 
@@ -77,3 +77,11 @@ async def place(
         # The namespace comes first, so that no controller can replace the pods.
         await client.delete(NAMESPACE, "", name)
         await client.delete_collection("pods", name, grace_seconds=0)
+
+
+@pytest_asyncio.fixture(loop_scope="session")
+async def empty_nodes(place: Place) -> AsyncIterator[None]:
+    """The next test needs the room, so the pods have to end before it begins."""
+    yield
+    await place.client.delete_collection(POD, place.namespace)
+    await place.until_all(POD, lambda pods: not pods)

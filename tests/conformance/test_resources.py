@@ -13,7 +13,11 @@ from tests.conformance.resources import has, patch_of, resources
 from tests.needs import needs_root
 from tests.waiting import until
 
-pytestmark = pytest.mark.asyncio(loop_scope="session")
+pytestmark = [
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.batch("scheduling"),
+    pytest.mark.usefixtures("empty_nodes"),
+]
 
 
 async def test_resize_that_has_no_room_waits(place: Place) -> None:

@@ -9,7 +9,11 @@ from orchestra.objects.kinds import NODE, POD, PRIORITY_CLASS
 from tests.conformance.place import SLEEP, Place, container, is_running, is_true, pod, shell
 from tests.conformance.verbs import copies, every_verb
 
-pytestmark = pytest.mark.asyncio(loop_scope="session")
+pytestmark = [
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.batch("scheduling"),
+    pytest.mark.usefixtures("empty_nodes"),
+]
 
 
 def wanting(name: str, cpu: str, **spec: Any) -> Any:

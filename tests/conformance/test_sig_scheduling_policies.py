@@ -1,10 +1,8 @@
 """sig-scheduling: LimitRanges and preemption."""
 
-from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
-import pytest_asyncio
 
 from orchestra.base.errors import Forbidden
 from orchestra.objects.kinds import LIMIT_RANGE, POD
@@ -22,18 +20,14 @@ from tests.conformance.place import (
 from tests.conformance.policies import asking, limit_range, texts
 from tests.conformance.verbs import every_verb
 
-pytestmark = pytest.mark.asyncio(loop_scope="session")
+pytestmark = [
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.batch("scheduling"),
+    pytest.mark.usefixtures("empty_nodes"),
+]
 
 # Each of the two nodes has room for one.
 LARGE = container(*SLEEP, resources={"requests": {"cpu": "3"}})
-
-
-@pytest_asyncio.fixture(loop_scope="session", autouse=True)
-async def empty_nodes(place: Place) -> AsyncIterator[None]:
-    """The next test needs the room, so the pods have to end before it begins."""
-    yield
-    await place.client.delete_collection(POD, place.namespace)
-    await place.until_all(POD, lambda pods: not pods)
 
 
 async def test_limit_range_defaults(place: Place) -> None:
