@@ -29,9 +29,8 @@ MACHINES = {
 }
 
 
-@pytest.mark.parametrize(
-    "machine", exhaustive_except({"user-without-namespaces", "user-in-docker"}, MACHINES)
-)
+# In CI, test_denied_namespaces.py and test_private_files.py run `up` where a sysctl denies namespaces.
+@pytest.mark.parametrize("machine", exhaustive_except({"user-in-docker"}, MACHINES))
 def test_up_serves_the_example(tmp_path: Path, machine: str) -> None:
     user = User(tmp_path, "nobody", through=MACHINES[machine])
     (tmp_path / "web.yaml").write_text((EXAMPLES / "web.yaml").read_text())

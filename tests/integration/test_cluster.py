@@ -123,6 +123,8 @@ def spawner_of(agent: LocalProcess) -> int:
     return next(pid for pid in descendants(agent.pid) if comm(pid).startswith("orchestra-spawn"))
 
 
+# In CI, testing/test_faults.py and the chaos scenario agents-absent-1 kill agents whose pods must stay.
+@pytest.mark.exhaustive
 async def test_an_agent_that_is_killed_and_comes_back_costs_no_pod() -> None:
     async with cluster_of(2, keep=False) as (cluster, client):
         await apply(client, "replicaset.yaml")
@@ -198,6 +200,8 @@ async def test_a_machine_that_is_shut_down_gives_its_pods_away_without_a_failed_
         init_says.unlink()
 
 
+# In CI, network/test_outages.py has a temporary replica for a node that is cut off and returns.
+@pytest.mark.exhaustive
 @needs_root
 async def test_a_lost_agents_pods_have_temporary_replicas_until_it_returns() -> None:
     async with cluster_of(2, master_flags=(), keep=False) as (cluster, client):
@@ -256,6 +260,8 @@ async def test_pods_of_a_killed_spawner_begin_again_on_their_node() -> None:
         )
 
 
+# In CI, network/test_outages.py and test_finished_pods.py kill a lone master and start it again.
+@pytest.mark.exhaustive
 async def test_a_killed_master_comes_back_with_everything_and_no_pod_restarts() -> None:
     async with cluster_of(2) as (cluster, client):
         for obj in await apply(client, "web.yaml"):

@@ -49,7 +49,7 @@ def _files(data_dir: Path) -> list[Path]:
     ]
 
 
-@pytest.mark.parametrize("damage", exhaustive_except(["half", "directory"], DAMAGES))
+@pytest.mark.parametrize("damage", exhaustive_except(["half"], DAMAGES))
 async def test_each_file_may_be_damaged(master: Master, tmp_path: Path, damage: str) -> None:
     given = settings(master, tmp_path)
     config = core.ConfigMap(data={"greeting": "hello"})

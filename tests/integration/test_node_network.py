@@ -123,7 +123,8 @@ def test_a_node_that_starts_without_an_address_waits_for_it(cluster: NetnsCluste
     )
 
 
-@pytest.mark.parametrize("network", ["--network=auto", HOST])
+# In CI, network/test_hosts.py and the chaos scenario agents-absent-1 kill agents of the pod network.
+@pytest.mark.parametrize("network", [pytest.param("--network=auto", marks=pytest.mark.exhaustive), HOST])
 def test_node_ports_work_over_an_agent_restart_without_a_master(cluster: NetnsCluster, network: str) -> None:
     """Clients that connect between two agents are served by the kernel, or by the first one's netd."""
     start(cluster, network)

@@ -80,7 +80,10 @@ async def test_an_image_with_deleted_files_runs_from_a_data_directory_on_overlay
     assert output.split() == ["/x", "/x/emptied", "/x/emptied/new", "/x/kept"]
 
 
-@pytest.mark.parametrize("flag", ["--images=ignore", "--runtime=host"])
+# In CI, most of tests/conformance runs with --images=ignore.
+@pytest.mark.parametrize(
+    "flag", [pytest.param("--images=ignore", marks=pytest.mark.exhaustive), "--runtime=host"]
+)
 async def test_a_node_that_runs_no_images_runs_its_own_programs_as_in_0_3_0(tmp_path, flag):
     async with node(tmp_path, flag) as (place, _):
         assert await place.output(pod("p", SYSTEM, restartPolicy="Never")) != "ID=test\n"

@@ -33,7 +33,8 @@ def place() -> Iterator[Path]:
     shutil.rmtree(folder)
 
 
-@pytest.mark.parametrize("user", ["root", "rootless", "landlock"])
+# In CI, fleet/test_install.py makes the same search on a node of root.
+@pytest.mark.parametrize("user", [pytest.param("root", marks=pytest.mark.exhaustive), "rootless", "landlock"])
 def test_no_container_finds_a_secret_and_what_a_manifest_names_works(
     place: Path,
     user: str,

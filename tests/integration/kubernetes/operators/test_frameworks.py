@@ -88,6 +88,8 @@ async def test_controller_runtime_reconciles_with_its_webhooks_and_its_election(
     await until(lambda: site.field("events", "..message"), lambda said: "goodbye sea" in said)
 
 
+# In CI, the test above has an operator with finalizers and events across the loss of the leader.
+@pytest.mark.exhaustive
 async def test_kopf_handles_the_life_of_an_object(site):
     await install_notes(site)
     assert await site.apply(V1, "Note", "first", {}) == ""
