@@ -52,10 +52,10 @@ def left_by(pid: int) -> list[int | Path]:
     return [*processes_of(pid), *Path(os.environ["TMPDIR"]).glob(f"orchestra-chaos-{pid}-*")]
 
 
-# In CI, tests/mission kills a leader under load, and integration/testing/test_faults.py cuts one off.
+# In CI, tests/mission kills a leader under load.
 @pytest.mark.parametrize(
     "scenario",
-    exhaustive_except(["machine-rebooted"], ["leader-killed", "leader-partitioned", "machine-rebooted"]),
+    [pytest.param("leader-killed", marks=pytest.mark.exhaustive), "leader-partitioned", "machine-rebooted"],
 )
 def test_everything_that_was_promised_holds(scenario: str) -> None:
     command = [sys.executable, "-m", "scripts.chaos_scenarios", scenario, "--seconds", "1", "--json"]
