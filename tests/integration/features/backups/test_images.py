@@ -100,7 +100,7 @@ async def test_each_piece_is_stored_once_and_stays_while_a_backup_needs_it(folde
         assert stored_mebibytes() == 2
 
 
-@pytest.mark.parametrize("is_embedded", [False, True])
+@pytest.mark.parametrize("is_embedded", [False, pytest.param(True, marks=pytest.mark.exhaustive)])
 async def test_only_a_whole_restore_fetches_images_and_it_continues(is_embedded, bucket, tmp_path):
     async with bad_line(bucket) as line, secure_master(tmp_path / "m1") as master:
         backups = Backups(line.where, tmp_path)

@@ -110,6 +110,14 @@ async def test_one_command_brings_back_projects_and_a_stateful_set(site, tmp_pat
         path.chmod(mode)
     assert "5 of 5 volumes" in (await admin.type(f"snapshot save {tmp_path}/backup --volumes")).out
 
+    async def chunks():
+        yield b""
+
+    # The namespace has mounted this file, but may not write to it.
+    folder = {"namespace": "notes", "path": str(notes.path / "conf"), "nodes": ["n1"], "is_read_only": True}
+    with pytest.raises(BadRequest, match="no pod of the namespace has mounted"):
+        await site.client.put_folder(VolumeInput(host_folder=folder), chunks())
+
     await lose_n1(site)
     assert "backup restore volume/rows" in (await notes.type("compose up -d", code=1)).err
     shutil.rmtree(notes.path)
@@ -153,17 +161,10 @@ async def test_a_path_that_no_backup_has_keeps_only_its_workload_waiting(site, t
     await music.type("compose up -d")
 
 
+@pytest.mark.exhaustive
 async def test_a_namespace_is_restored_on_nodes_with_other_names(site, tmp_path):
     notes = await deploy(site, "notes", "rows:/data, ./conf:/conf:ro")
     await notes.type(f"snapshot save {tmp_path}/backup --volumes")
-
-    async def chunks():
-        yield b""
-
-    # The namespace has mounted this file, but may not write to it.
-    folder = {"namespace": "notes", "path": str(notes.path / "conf"), "nodes": ["n1"], "is_read_only": True}
-    with pytest.raises(BadRequest, match="no pod of the namespace has mounted"):
-        await site.client.put_folder(VolumeInput(host_folder=folder), chunks())
     await notes.type("delete namespace notes")
     await lose_n1(site)
     (notes.path / "conf").unlink()

@@ -78,15 +78,16 @@ async def restored_cluster(backups, data_dir):
 
 
 @pytest.mark.parametrize(
-    ("place", "size"),
+    ("place", "size", "starts_new_cluster"),
     [
-        ("bucket", 40 * MIB),
-        pytest.param("bucket", 256 * MIB, marks=exhaustive),
-        pytest.param("folder", 40 * MIB, marks=exhaustive),
+        # The next test restores a new cluster from a bucket.
+        ("bucket", 40 * MIB, False),
+        pytest.param("bucket", 256 * MIB, True, marks=exhaustive),
+        pytest.param("folder", 40 * MIB, True, marks=exhaustive),
     ],
 )
 async def test_a_second_backup_transfers_about_the_change_and_the_bucket_alone_restores_it(
-    place, size, request, tmp_path
+    place, size, starts_new_cluster, request, tmp_path
 ):
     backups = Backups(request.getfixturevalue(place), tmp_path)
     rng = random.Random(1)
@@ -118,11 +119,13 @@ async def test_a_second_backup_transfers_about_the_change_and_the_bucket_alone_r
         content = (data / "middle").read_bytes()
 
     await backups.restic("volumes/default/data", "restore", "latest", f"--target={tmp_path}/read")
-    async with restored_cluster(backups, tmp_path / "new") as restored:
-        for folder in (tmp_path / "read/data", restored):
-            assert described(folder) == wanted
-            assert (folder / "middle").read_bytes() == content
+    assert described(tmp_path / "read/data") == wanted
+    assert (tmp_path / "read/data/middle").read_bytes() == content
     assert is_of_one_moment(tmp_path / "read/data")
+    if starts_new_cluster:
+        async with restored_cluster(backups, tmp_path / "new") as restored:
+            assert described(restored) == wanted
+            assert (restored / "middle").read_bytes() == content
     # Each repository has only the key of the user's password, and no lock is left.
     names = await backups.files()
     assert sum(name.split("/")[-2:-1] == ["keys"] and name != "keys/config" for name in names) == 2
@@ -160,7 +163,7 @@ async def test_old_data_is_pruned_and_a_time_is_chosen(where, tmp_path):
     rng = random.Random(2)
     contents = [rng.randbytes(4 * MIB) for _ in range(3)]
     async with site_of() as site:
-        await Database(site.cluster, site.client).start("local", row_seconds=0.05)
+        await Database(site.cluster, site.client).start("local", row_seconds=0.2)
         data = await site.data("default", "data")
         (data / "secret").write_text("a row in clear")
         for day, content in zip(DAYS, contents, strict=False):

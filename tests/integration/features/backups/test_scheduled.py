@@ -3,6 +3,7 @@
 import json
 
 import aiohttp
+import pytest
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.features.backups.control.progress import KEY
@@ -33,6 +34,9 @@ async def listed(where):
     return [each["name"] for each in json.loads(out)["items"]]
 
 
+@pytest.mark.parametrize(
+    "where", [pytest.param("folder", marks=pytest.mark.exhaustive), "bucket"], indirect=True
+)
 async def test_a_new_master_finds_objects_and_secrets_in_a_scheduled_backup(where, tmp_path):
     flags = (f"--backup-to={where.text}", *where.flags, "--backup-keep=1", RARELY)
     async with secure_master(tmp_path / "old") as master:
