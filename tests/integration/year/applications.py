@@ -7,14 +7,14 @@ _SCRIPT = (
     "[ -e /data/tables ] || { head -c 200000 /dev/urandom >/data/tables; : >/data/rows; }; exec sleep 99999"
 )
 IMAGE_WITH_VOLUME = "database"
-# Copies are frequent, so that a replica soon has what a backup has.
+# A replica must soon have what a backup has, but each copy starts processes on both nodes.
 REPLICATED_CLASS = """
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata: {name: copied}
 provisioner: orchestra.dev/local
 volumeBindingMode: WaitForFirstConsumer
-parameters: {copySeconds: "2"}
+parameters: {copySeconds: "10"}
 """
 
 
