@@ -1,8 +1,8 @@
 """Runs a job in a child process: the last steps of a scheduled backup, a probe, a listing or a restore.
 
 These load all of the cluster's objects into memory, and the backup folder may be on a network mount that
-hangs. Neither may affect the master. The child reads the pickled job from stdin. It writes its messages to
-stdout, each pickled and preceded by its length. The last is an `_End`.
+hangs. Neither may affect the master. The child reads the job and the master's derived keys, pickled, from
+stdin. It writes its messages to stdout, each pickled and preceded by its length. The last is an `_End`.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from orchestra.features.backups.control.settings import (
     PasswordChange,
     Periods,
 )
-from orchestra.features.backups.restic import PACK_BYTES_MAX
+from orchestra.features.backups.restic import PACK_BYTES_MAX, derived_keys
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
 
@@ -191,6 +191,7 @@ async def run_in_child(
 
 
 class _End(NamedTuple):
+    derived_keys: dict[bytes, bytes]
     error: str = ""
 
 
@@ -213,12 +214,13 @@ async def messages_of(
     assert child.stdout is not None
     message = None
     try:
-        child.stdin.write(pickle.dumps(job))
+        child.stdin.write(pickle.dumps((job, derived_keys.remembered)))
         with contextlib.suppress(asyncio.IncompleteReadError):
             while True:
                 length = int.from_bytes(await child.stdout.readexactly(4))
                 message = pickle.loads(await child.stdout.readexactly(length))
                 if isinstance(message, _End):
+                    derived_keys.remember(message.derived_keys)
                     break
                 yield message
         code = await child.wait()
@@ -254,7 +256,8 @@ def send(message: object) -> None:
 
 def serve(run: Callable[[Any], Coroutine[None, None, None]], *, is_graceful: bool = False) -> None:
     """Runs the job of `messages_of`, in the child."""
-    job = pickle.load(sys.stdin.buffer)
+    job, keys = pickle.load(sys.stdin.buffer)
+    derived_keys.remember(keys)
     reuse_buffers(PACK_BYTES_MAX)
     # When memory runs out, the kernel should kill this process first. Some containers forbid the setting.
     with contextlib.suppress(OSError):
@@ -276,8 +279,8 @@ def serve(run: Callable[[Any], Coroutine[None, None, None]], *, is_graceful: boo
     try:
         asyncio.run(main())
     except OrchestraError as error:
-        send(_End(str(error)))
+        send(_End(derived_keys.remembered, str(error)))
     except asyncio.CancelledError:
         os._exit(1)
     else:
-        send(_End())
+        send(_End(derived_keys.remembered))

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from orchestra.base.errors import OrchestraError
+from orchestra.features.backups.restic import derived_keys
 
 _NONCE_BYTES: Final = 16
 _TAG_BYTES: Final = 16
@@ -77,7 +78,7 @@ class _Derivation(NamedTuple):
     p: int
 
     def key(self, password: str) -> Key:
-        return Key(Scrypt(self.salt, _SECRET_BYTES, self.n, self.r, self.p).derive(password.encode()))
+        return Key(derived_keys.derive(password, self.salt, _SECRET_BYTES, n=self.n, r=self.r, p=self.p))
 
 
 class Password:
@@ -89,7 +90,6 @@ class Password:
 
     def __init__(self, text: str) -> None:
         self._text = text
-        self._keys: dict[_Derivation, Key] = {}
         self._for_new_files = _Derivation(os.urandom(_SALT_BYTES), *_COST)
 
     def open(self, key_files: Iterable[bytes]) -> Key | None:
@@ -98,7 +98,7 @@ class Password:
             # A damaged file does not hide the others.
             with contextlib.suppress(OrchestraError, ValueError, KeyError, TypeError, RecursionError):
                 derivation, sealed = _parse_key_file(content)
-                fields = json.loads(self._key(derivation).decrypt(sealed))
+                fields = json.loads(derivation.key(self._text).decrypt(sealed))
                 parts = fields["encrypt"], fields["mac"]["k"], fields["mac"]["r"]
                 master_key = Key(b"".join(map(base64.b64decode, parts)))
                 if derivation[1:] == _COST:
@@ -109,19 +109,16 @@ class Password:
     def key_file(self, master_key: Key) -> bytes:
         """Returns a new key file that this password opens."""
         derivation = self._for_new_files
-        return _key_file(master_key, derivation, self._key(derivation))
-
-    def _key(self, derivation: _Derivation) -> Key:
-        if derivation not in self._keys:
-            self._keys[derivation] = derivation.key(self._text)
-        return self._keys[derivation]
+        return _key_file(master_key, derivation, derivation.key(self._text))
 
 
 def temporary_key(master_key: Key) -> tuple[str, bytes]:
     """Returns a random password of 256 bits, which nobody can guess, and a key file that it opens at once."""
     password = secrets.token_hex(32)
     derivation = _Derivation(os.urandom(_SALT_BYTES), n=2, r=1, p=1)
-    return password, _key_file(master_key, derivation, derivation.key(password))
+    # A backup makes one for each volume, and they must not displace the costly keys in `derived_keys`.
+    secret = Scrypt(derivation.salt, _SECRET_BYTES, *derivation[1:]).derive(password.encode())
+    return password, _key_file(master_key, derivation, Key(secret))
 
 
 def file_name(content: bytes) -> str:

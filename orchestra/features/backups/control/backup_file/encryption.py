@@ -11,7 +11,6 @@ Both directions can work in place, so that a file with large images needs no roo
 The functions block, and raise OSError and StorageError.
 """
 
-import functools
 import hashlib
 import os
 from collections.abc import Iterable, Sequence
@@ -21,8 +20,8 @@ from typing import Final
 
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
+from orchestra.features.backups.restic import derived_keys
 from orchestra.security.pki.encryption import KEY_BYTES, OVERHEAD_BYTES, seal, unseal
 from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveWriter, snapshot_length
 from orchestra.store.persistence.disk import SystemDisk
@@ -164,10 +163,9 @@ def _position(index: int, count: int) -> bytes:
     return b"segment %d of %d" % (index, count)
 
 
-@functools.lru_cache(64)
 def _from_password(password: str, salt: bytes) -> bytes:
     # This takes 32 MiB, which a Raspberry Pi can spare.
-    return Scrypt(salt, KEY_BYTES, n=1 << 15, r=8, p=3).derive(password.encode())
+    return derived_keys.derive(password, salt, KEY_BYTES, n=1 << 15, r=8, p=3)
 
 
 def _from_secret_key(secret_key: bytes, salt: bytes) -> bytes:
