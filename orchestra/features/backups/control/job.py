@@ -180,12 +180,17 @@ async def run_in_child(
     """Runs a job in a child process. Cancelling kills the child. Raises: OrchestraError, OSError."""
     outcome = None
     messages = messages_of(f"{__package__}.worker", job, "the process that stores and verifies the backup")
-    async with contextlib.aclosing(messages):
-        async for message in messages:
-            if isinstance(message, Activity):
-                on_activity(message)
-            else:
-                outcome = message
+    try:
+        async with contextlib.aclosing(messages):
+            async for message in messages:
+                if isinstance(message, Activity):
+                    on_activity(message)
+                else:
+                    outcome = message
+    finally:
+        if isinstance(job, BackupJob) and job.password_change is not None:
+            # Nothing of a former password may stay in the master.
+            derived_keys.remembered.clear()
     assert isinstance(outcome, BackupOutcome)
     return outcome
 

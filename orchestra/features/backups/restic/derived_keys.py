@@ -2,6 +2,7 @@
 
 A derivation takes a second on a server, and several on a Raspberry Pi. So a master carries `remembered` from
 each of its jobs to the next. Only the same password finds an entry, so a wrong one still costs a derivation.
+The entries are as secret as the passwords.
 """
 
 import hmac
