@@ -317,6 +317,16 @@ def test_groups_of_a_dead_spawner_are_removed_from_every_hierarchy(tmp_path: Pat
     assert other.exists()
 
 
+@pytest.mark.parametrize("runs_in_its_pod", [False, True])
+def test_only_an_agent_in_another_nodes_pod_searches_that_node(tmp_path: Path, runs_in_its_pod: bool) -> None:
+    mounted = tmp_path / "memory"
+    container = f"{node_group(TAG + 1)}/pod/main.1"
+    (mounted / container / NODE).mkdir(parents=True)
+    own = f"1:memory:/{container if runs_in_its_pod else ''}"
+    clear(TAG, proc(tmp_path, [f"30 29 0:26 / {mounted} rw - cgroup cgroup rw,memory"], [own]))
+    assert (mounted / container / NODE).exists() != runs_in_its_pod
+
+
 @pytest.mark.parametrize(
     ("millis", "shares", "weight"), [(0, 2, 1), (100, 102, 4), (1000, 1024, 39), (10**9, 262_144, 10_000)]
 )

@@ -420,8 +420,10 @@ def join(files: Iterable[str], oom_score: int) -> None:
 def clear(node_tag: int, proc: str = "/proc/self") -> None:
     """Removes a node's cgroups from all hierarchies, after its spawner and its containers have ended."""
     name = node_group(node_tag)
+    # Another node's cgroup has this one only if the agent runs in a pod of that node.
+    enclosing = {part for path in cgroupfs.cgroup_paths(proc).values() for part in path.split("/")} - {name}
     for point in {point for _, point, _ in cgroupfs.mounts(proc, every=True)}:
         for folder, children, _ in os.walk(point):
             if name in children:
                 cgroupfs.remove(f"{folder}/{name}", cgroupfs.REMOVE_TIMEOUT_S)
-            children[:] = [each for each in children if not _is_node_group(each)]
+            children[:] = [each for each in children if each in enclosing or not _is_node_group(each)]
