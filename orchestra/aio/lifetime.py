@@ -45,7 +45,7 @@ def run_until_stopped(
 
     # What the imports have created lives as long as the process, so later collections need not visit it.
     gc.freeze()
-    # The command line has raised this for the imports. It is the default of Python 3.13.
+    # This is the default of Python 3.13, and ends the higher threshold that `orchestra` has for its imports.
     gc.set_threshold(2000)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(run(stop or asyncio.Event()))

@@ -267,8 +267,6 @@ def test_each_node_says_which_network_it_has_and_why(tmp_path):
         assert hosts.sh("b", "nft list tables") == ""
 
 
-# In CI, the test above gives nodes their pod network once two other causes are gone.
-@pytest.mark.exhaustive
 def test_a_node_gets_its_pod_network_when_nft_is_installed(tmp_path):
     nft = tmp_path / "nft"
     shutil.copy(shutil.which("nft"), nft)

@@ -27,8 +27,8 @@ from tests.mirrored_volumes import mirrored_volume
 from tests.waiting import until
 
 pytestmark = [*MARKS, pytest.mark.batch("dashboard")]
-# Kinds whose tables no other test opens: with and without a namespace, of several groups, and one without objects.
-SOME_KINDS = ("-/Event", "-/Namespace", "-/PersistentVolume", "apps/ReplicaSet")
+# Kinds with and without a namespace, of several groups, and one of which no test makes an object.
+SOME_KINDS = ("-/Event", "-/Namespace", "-/PodTemplate", "apps/ReplicaSet")
 
 
 async def test_an_application_appears_with_its_pods_and_its_address_and_goes_again(site):

@@ -69,10 +69,12 @@ class Site:
         """Yields a new namespace with these objects, so that a test sees nothing of the others."""
         name = f"t-{uuid.uuid4().hex[:8]}"
         await self.run(f"create namespace {name}")
-        if objects:
-            await self.apply(name, *objects)
-        yield name
-        await self.run(f"delete namespace {name} --wait=false")
+        try:
+            if objects:
+                await self.apply(name, *objects)
+            yield name
+        finally:
+            await self.run(f"delete namespace {name} --wait=false")
 
     @asynccontextmanager
     async def user(self, role, namespace):

@@ -46,6 +46,13 @@ async def tokens_of(client, provider, login):
     return await client.finish_login(attempt, dict(parse_qsl(urlsplit(redirect).query))["code"])
 
 
+async def test_a_login_says_that_the_provider_refuses_the_clusters_secret(master, provider, tmp_path):
+    (tmp_path / "wrong").write_text("wrong")
+    await master.good(f"sign-in enable {provider.enable_flags} --client-secret-file {tmp_path}/wrong --force")
+    with pytest.raises(Unauthorized, match="does not accept the cluster's client ID or secret"):
+        await tokens_of(master.owner, provider, "bob")
+
+
 async def test_a_user_signs_in_works_with_kubectl_and_signs_out(master, provider, laptop, login_line):
     await master.good("create rolebinding developers --clusterrole edit --group developers")
     (port,) = free_ports(1)

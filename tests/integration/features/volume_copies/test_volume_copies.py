@@ -34,7 +34,7 @@ cd /data; touch a z; echo start >> runs
 trap 'while [ -e linger ]; do sleep 0.05; done; echo end >> runs; exit' TERM
 while :; do echo row >> a; echo row >> z; sleep PAUSE; done
 """
-# Each pause starts a process. Only a test of `is_of_one_moment` needs the short default pause.
+# Each pause starts a process. The short default pause makes `is_of_one_moment` more sensitive.
 SLOW_ROW_SECONDS = 0.05
 
 
