@@ -107,7 +107,12 @@ def test_services_without_restart_come_back_in_order_with_their_addresses(tmp_pa
             assert [(row["Service"], row["State"]) for row in rows] == [
                 (service, "running") for service in ("app", "db", "proxy")
             ]
-            assert user.type("compose logs --no-log-prefix app") == "connected\n"
+            # The node resumes `app` at once. If `db` is quick enough, it stays, with the log of its first run.
+            # Otherwise it fails, and a new pod waits for `db`.
+            count = "jsonpath={.items[0].status.containerStatuses[0].restartCount}"
+            runs = 1 + int(user.type(f"get pods -A -l job-name=app -o {count}"))
+            assert runs in (1, 2)
+            assert user.type("compose logs --no-log-prefix app") == "connected\n" * runs
         finally:
             user.type("down --delete-data")
 
