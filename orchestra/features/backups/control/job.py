@@ -189,15 +189,15 @@ async def run_in_child(
                     outcome = message
     finally:
         if isinstance(job, BackupJob) and job.password_change is not None:
-            # Nothing of a former password may stay in the master.
+            # Some of them belong to the former password.
             derived_keys.remembered.clear()
     assert isinstance(outcome, BackupOutcome)
     return outcome
 
 
 class _End(NamedTuple):
-    derived_keys: dict[bytes, bytes]
-    error: str = ""
+    new_keys: dict[bytes, bytes]
+    error: str
 
 
 async def messages_of(
@@ -225,7 +225,7 @@ async def messages_of(
                 length = int.from_bytes(await child.stdout.readexactly(4))
                 message = pickle.loads(await child.stdout.readexactly(length))
                 if isinstance(message, _End):
-                    derived_keys.remember(message.derived_keys)
+                    derived_keys.remember(message.new_keys)
                     break
                 yield message
         code = await child.wait()
@@ -281,11 +281,13 @@ def serve(run: Callable[[Any], Coroutine[None, None, None]], *, is_graceful: boo
         threading.Thread(target=exit_with_master, args=[task], daemon=True).start()
         await task
 
+    failure = ""
     try:
         asyncio.run(main())
     except OrchestraError as error:
-        send(_End(derived_keys.remembered, str(error)))
+        failure = str(error)
     except asyncio.CancelledError:
         os._exit(1)
-    else:
-        send(_End(derived_keys.remembered))
+    # The master may have forgotten its own keys meanwhile, and must not get them back.
+    new_keys = {digest: key for digest, key in derived_keys.remembered.items() if digest not in keys}
+    send(_End(new_keys, failure))
