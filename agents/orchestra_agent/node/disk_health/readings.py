@@ -229,4 +229,7 @@ def has_failed_since(before: FileSystem | None, now: FileSystem | None) -> bool:
     if before is None or now is None:
         return True
     is_replaced = (before.number, before.name) != (now.number, now.name)
-    return is_replaced or (now.is_stopped and not before.is_stopped) or now.errors > before.errors
+    has_stopped = now.is_stopped and not before.is_stopped
+    # Btrfs on several devices shows a failure in no other way.
+    has_turned_read_only = now.is_read_only and not before.is_read_only
+    return is_replaced or has_stopped or has_turned_read_only or now.errors > before.errors

@@ -212,6 +212,14 @@ def test_what_was_read_during_a_file_system_error_is_not_trusted(disk: LoopDisk)
     until_blocking(lambda: readings.has_failed_since(before, read()))
 
 
+def test_what_was_read_while_a_file_system_turned_read_only_is_not_trusted(disk: LoopDisk) -> None:
+    read = partial(readings.read_file_system, str(disk.folder), None)
+    before = read()
+    run("mount", "-oremount,ro", disk.folder)
+    assert readings.has_failed_since(before, read())
+    assert not readings.has_failed_since(read(), read())
+
+
 def test_a_probe_reaches_the_disk_each_time_and_writes_nothing(disk: LoopDisk) -> None:
     run("mount", "-oremount,ro", disk.folder)
     readings.read_first_block(disk.name)
