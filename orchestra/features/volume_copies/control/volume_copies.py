@@ -303,6 +303,7 @@ class VolumeCopiesReconciler:
             memory.failures[run.failure_key] = ConsecutiveFailures(
                 error.message[:1000], now_ns, before.tries + 1, agent_errors
             )
+            self.queue.add(name + _STATUS_KEY_SUFFIX)
             if is_replication and (PAUSE_TOO_SHORT in error.message or OTHER_WRITERS in error.message):
                 memory.next_pause_ns = now_ns + replicas.rest_ns((now_ns - observed.now_ns) / NS_PER_SECOND)
             if is_replication and NO_ROOM in error.message:

@@ -451,6 +451,19 @@ async def test_a_failover_goes_to_a_node_that_can_run_the_pod(site, obstacle):
     assert await site.places("ab") == {other}
 
 
+async def test_a_failover_says_why_the_replica_does_not_reach_the_pods_node(site):
+    await running(site, a="twice")
+    (first,) = await site.replicas("a")
+    (other,) = {"n2", "n3"} - {first}
+    site.liveness.disconnected("n1", None, site.clock.monotonic_ns())
+    site.refusals = {other: "broken"}
+    await site.replace("a", nodeSelector={"name": other})
+    assert await site.note("a", NO_FAILOVER) == f"the replica cannot be copied to node {other}: broken"
+    site.refusals = {}
+    await asyncio.sleep(LONG)
+    assert (await site.places("a"), await site.note("a", NO_FAILOVER)) == ({other}, "")
+
+
 async def test_a_failover_waits_until_some_node_has_room_for_the_pod(site):
     await running(site, a="twice")
     for node in ("n2", "n3"):

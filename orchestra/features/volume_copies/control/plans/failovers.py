@@ -162,7 +162,8 @@ def why_no_failover(observed: VolumeObserved) -> str:
     """
     if not observed.is_connected(observed.node) and _needs_failover(observed):
         is_overdue = observed.now_ns >= _due_ns(observed) + _OVERDUE_NS
-        return _target(observed)[1] or (_why_waiting(observed) if is_overdue else "")
+        why = _target(observed)[1] or _why_not_relocated(observed)
+        return why or (_why_waiting(observed) if is_overdue else "")
     if observed.has_failed_disk(_replica_node(observed)):
         return _why_stuck(observed, observed)
     return next(
@@ -304,6 +305,14 @@ def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> Co
     return observed.run_or_wait(
         RunCopyCommands(_RELOCATION_FAILURE_KEY, [commands], partial(_record_relocation, copies))
     )
+
+
+def _why_not_relocated(observed: VolumeObserved) -> str:
+    """Returns why `_relocate_replica` keeps failing since the node was lost, or ""."""
+    failures = observed.failures.get(_RELOCATION_FAILURE_KEY)
+    if failures is None or failures.tries < 2 or failures.at_ns < _due_ns(observed):
+        return ""
+    return f"the replica cannot be copied to node {observed.copies().replica_node}: {failures.message}"
 
 
 def _record_relocation(copies: Copies, result: CopyResult) -> Write:
