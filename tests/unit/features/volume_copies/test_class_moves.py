@@ -8,7 +8,7 @@ from orchestra.base.errors import ApiError
 from orchestra.control.agents.reports.volume_recovery import adopt_node_record
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
-from orchestra.objects.volumes.copies import RECLASS, SNAPSHOT, Task, read_copies, write_copies
+from orchestra.objects.volumes.copies import RECLASS, RESTORE, SNAPSHOT, Task, read_copies, write_copies
 from orchestra.pb.agent_v1_pb2 import VolumeReport
 from tests.conformance.claims import storage_class
 from tests.conformance.place import message
@@ -150,3 +150,13 @@ async def test_a_volume_becomes_replicated_once_it_has_no_pods(site, name: str) 
     (node,) = await site.replicas("a")
     disk = site.disks[(node, "a", "/ssd") if name == "ssd" else (node, "a")]
     assert (await claim_class(site), disk["copy"]) == (name, ("row",))
+
+
+async def test_a_snapshot_whose_checksum_is_right_lacks_no_files(site):
+    await start(site)
+    site.stopped_file_systems = {"n1", "n3"}
+    await ask(site, RESTORE, "far", "n1")
+    assert site.disks["n1", "a"]["data"] == ("old",)
+    assert "may be missing" not in read_copies(await site.volume("a")).ended.message
+    await ask(site, SNAPSHOT, "unverified")
+    assert "may be missing" in read_copies(await site.volume("a")).ended.message

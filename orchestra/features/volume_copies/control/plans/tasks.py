@@ -308,7 +308,8 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
     task.problem = ""
     task.summary = f"checksum {result.checksum[:16]}" if result.checksum else ""
     task.is_rescue |= result.is_rescue and task.verb == record.MOVE
-    if task.is_rescue or result.is_rescue:
+    source = _source(observed, copies, task)
+    if task.is_rescue or (result.is_rescue and result.checksum != source.checksum):
         add_to_summary(task, _RESCUE_WARNING)
     if task.verb == record.SNAPSHOT:
         snapshot = observed.new_snapshot(task.name, task.node, task.id)
@@ -316,7 +317,6 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
         return succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
     if wait_for_group(observed, task):
         return Write(copies)
-    source = _source(observed, copies, task)
     # A restore verifies the snapshot's checksum. The replica is exempt, because a periodic copy may have
     # replaced its files before the record was updated.
     if source.name != REPLICA and source.checksum not in ("", result.checksum) and not task.force:
