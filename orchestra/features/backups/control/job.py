@@ -190,13 +190,13 @@ async def run_in_child(
     finally:
         if isinstance(job, BackupJob) and job.password_change is not None:
             # Some of them belong to the former password.
-            derived_keys.remembered.clear()
+            derived_keys.remembered.forget()
     assert isinstance(outcome, BackupOutcome)
     return outcome
 
 
 class _End(NamedTuple):
-    new_keys: dict[bytes, bytes]
+    keys: dict[bytes, bytes]
     error: str
 
 
@@ -218,6 +218,7 @@ async def messages_of(
     assert child.stdin is not None
     assert child.stdout is not None
     message = None
+    generation = derived_keys.remembered.generation
     try:
         child.stdin.write(pickle.dumps((job, derived_keys.remembered)))
         with contextlib.suppress(asyncio.IncompleteReadError):
@@ -225,7 +226,8 @@ async def messages_of(
                 length = int.from_bytes(await child.stdout.readexactly(4))
                 message = pickle.loads(await child.stdout.readexactly(length))
                 if isinstance(message, _End):
-                    derived_keys.remember(message.new_keys)
+                    if generation == derived_keys.remembered.generation:
+                        derived_keys.remember(message.keys)
                     break
                 yield message
         code = await child.wait()
@@ -288,6 +290,4 @@ def serve(run: Callable[[Any], Coroutine[None, None, None]], *, is_graceful: boo
         failure = str(error)
     except asyncio.CancelledError:
         os._exit(1)
-    # The master may have forgotten its own keys meanwhile, and must not get them back.
-    new_keys = {digest: key for digest, key in derived_keys.remembered.items() if digest not in keys}
-    send(_End(new_keys, failure))
+    send(_End(derived_keys.remembered, failure))

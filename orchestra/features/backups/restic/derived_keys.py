@@ -12,8 +12,19 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 _REMEMBERED_MAX: Final = 64
 
-# Each key by a digest of all its inputs. The one that was used last comes last.
-remembered: Final[dict[bytes, bytes]] = {}
+
+class _Keys(dict[bytes, bytes]):
+    """Each key by a digest of all its inputs. The one that was used last comes last."""
+
+    # A job that began in an earlier generation must not bring its keys back.
+    generation = 0
+
+    def forget(self) -> None:
+        self.generation += 1
+        self.clear()
+
+
+remembered: Final = _Keys()
 
 
 def derive(password: str, salt: bytes, length: int, *, n: int, r: int, p: int) -> bytes:

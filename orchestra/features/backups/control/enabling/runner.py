@@ -9,6 +9,7 @@ from orchestra.features.backups.api.service import BackupsService
 from orchestra.features.backups.control.enabling import record
 from orchestra.features.backups.control.scheduled import ScheduledBackups
 from orchestra.features.backups.control.settings import BackupSettings
+from orchestra.features.backups.restic import derived_keys
 from orchestra.pb.ledger_v1_pb2 import BackupSetting, StoredSetting
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.access.keyring.store_layout import BACKUP_SETTING
@@ -39,7 +40,12 @@ class EnabledBackups:
                 if self._scheduled is not None:
                     self._scheduled.on_password_changed = self._forget_old_passwords
             backups = [self._scheduled.run(recorder, items)] if self._scheduled else []
-            await first_of(self._wait_for_change(), *backups)
+            try:
+                await first_of(self._wait_for_change(), *backups)
+            finally:
+                # The password may have changed, or may change under another leader.
+                if self._setting is not None:
+                    derived_keys.remembered.forget()
 
     async def _wait_for_change(self) -> None:
         with self._member.store.watch(BACKUP_SETTING) as watch:
