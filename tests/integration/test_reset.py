@@ -143,3 +143,16 @@ def test_a_reset_is_carried_out_although_nobody_reads_its_output(tmp_path: Path)
     with open(writing, "wb") as closed_pipe:
         subprocess.run([*RESET, str(data_dir)], stdout=closed_pipe, check=False)
     assert not data_dir.exists()
+
+
+def test_a_failed_reset_says_what_it_has_not_done(tmp_path: Path) -> None:
+    data_dir = tmp_path / "node"
+    (data_dir / "pods" / "left").mkdir(parents=True)
+    SpawnerFiles(data_dir).node_tag()
+    (data_dir / "pause.lock").mkdir()
+    ran = reset(data_dir)
+    assert (ran.returncode, ran.stdout) == (1, "")
+    cause, *steps = ran.stderr.splitlines()
+    assert "the reset is incomplete" in cause
+    assert "pause.lock" in cause
+    assert steps == [f"not done: delete the agent's other files in {data_dir}"]

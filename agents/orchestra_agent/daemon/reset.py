@@ -154,10 +154,12 @@ async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir:
                 lines.append(f"{left} {why}, and is kept")
             if node_log_dir is not None:
                 node_logs.remove_if_empty(node_log_dir)
-        finally:
-            # Only now, because a closed pipe ends the command.
-            for line in lines:
-                print_line(line)
+        except (OrchestraError, OSError) as error:
+            remaining = [f"not done: {step}" for step in plan_reset(data_dir)]
+            raise OrchestraError("\n".join([f"the reset is incomplete: {error}", *remaining])) from error
+    # Only now, because a closed pipe ends the command.
+    for line in lines:
+        print_line(line)
 
 
 def _remove(data_dir: Path) -> Sequence[str]:
