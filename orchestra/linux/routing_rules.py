@@ -5,6 +5,7 @@ Only rules with the protocol number ORCHESTRA_PROTOCOL are deleted.
 Source: ip-rule(8), linux/fib_rules.h. The constants have the kernel's names without their prefix.
 """
 
+import contextlib
 import os
 import socket
 import struct
@@ -92,7 +93,9 @@ def set_rules(kernel: Netlink, priorities: Container[int], wanted: Collection[Ru
     # The kernel deletes the first rule that has the given selectors, even if that has further ones. It also
     # skips a `goto` whose target is gone. So the most specific rules go first, and the targets last.
     for rule in sorted(present.difference(wanted), key=lambda each: -sum(map(bool, each))):
-        kernel.request(_DELRULE, _encode(rule))
+        # All agents of a machine share the rules, and another may have been quicker.
+        with contextlib.suppress(FileNotFoundError):
+            kernel.request(_DELRULE, _encode(rule))
 
 
 def read_rules(kernel: Netlink) -> set[Rule]:

@@ -280,8 +280,7 @@ def remove(names: KernelNames) -> None:
         if versions or nftables.has_table(0, names.table):
             nftables.commit(table_removal_commands(names, versions))
         nftables.delete_policy_tables(names)
-        if nftables.has_table(0, names.compose_table):
-            nftables.commit([f"delete table inet {names.compose_table}"])
+        nftables.delete_tables(0, names.compose_table)
         try:
             iptables.remove_rules(names)
         except OSError as error:
@@ -302,12 +301,10 @@ def remove_mesh(names: KernelNames) -> None:
     # Without root, an agent has no mesh.
     if not owns_network():
         return
-    has_table = nftables.has_table(0, names.mesh_table)
     with Rtnetlink() as kernel:
         kernel.delete_link(names.mesh_device)
         _remove_policy_routes(kernel, names, MESH_TABLES, MESH_RULE_PRIORITIES)
-    if has_table:
-        nftables.commit([f"delete table inet {names.mesh_table}"])
+    nftables.delete_tables(0, names.mesh_table)
 
 
 def _remove_policy_routes(
@@ -333,8 +330,7 @@ def remove_vpn(names: KernelNames) -> None:
     with Rtnetlink() as kernel:
         kernel.delete_link(names.vpn_device)
         _remove_policy_routes(kernel, names, (VPN_UNCHECKED_TABLE,), VPN_RULE_PRIORITIES)
-    if nftables.has_table(0, names.vpn_table):
-        nftables.commit([f"delete table inet {names.vpn_table}"])
+    nftables.delete_tables(0, names.vpn_table)
 
 
 @netns.in_pod_network

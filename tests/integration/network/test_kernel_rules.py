@@ -9,6 +9,7 @@ import select
 import socket
 import struct
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from ipaddress import ip_address
 
 import pytest
@@ -279,6 +280,20 @@ def test_removal_leaves_only_what_others_have_made():
         run("ip", "address", "delete", f"{LAYOUT.address}/32", "dev", "lo")
         devices.remove(LAYOUT.names)
         assert machine() == before
+
+
+def test_several_agents_remove_an_abandoned_network_at_once():
+    names = LAYOUT.names
+    with netns.entered(None), contextlib.ExitStack() as stack:
+        Node(stack)
+        tables = names.compose_table, names.vpn_table, names.mesh_table, f"{names.policy_table_prefix}1"
+        nftables.commit(f"add table inet {table}" for table in tables)
+        # The new threads inherit this one's network namespace.
+        with ThreadPoolExecutor(4) as agents:
+            list(agents.map(devices.remove_mesh, [names] * 4))
+            list(agents.map(devices.remove, [names] * 4))
+        assert not run("nft", "list", "tables")
+        assert not devices.exists(names)
 
 
 async def test_a_resolver_that_keeps_its_socket_follows_the_dns_server_to_a_new_port(node):

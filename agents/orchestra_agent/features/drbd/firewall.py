@@ -47,9 +47,8 @@ def table_name(data_dir: Path) -> str:
 
 def remove_table(data_dir: Path) -> None:
     """Blocks. Raises: OSError."""
-    table = table_name(data_dir)
-    if owns_network() and nftables.has_table(0, table):
-        nftables.commit([f"delete table inet {table}"])
+    if owns_network():
+        nftables.delete_tables(0, table_name(data_dir))
 
 
 def _parse_endpoint(text: str) -> _Endpoint:

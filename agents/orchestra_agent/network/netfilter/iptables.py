@@ -36,7 +36,6 @@ from orchestra_agent.network.addressing.layout import (
     NetworkLayout,
 )
 from orchestra_agent.network.netfilter import nftables
-from orchestra_agent.network.netfilter.base_rules import family_keyword
 
 # The built-in chains of the filter table. Each is named after the netfilter hook at which it runs.
 _HOOKS: Final = ("INPUT", "FORWARD", "OUTPUT")
@@ -82,9 +81,7 @@ def accept_pod_traffic(
 def remove_rules(names: KernelNames) -> None:
     """Removes a node's chains from iptables, the jumps to them, and its copies of the chain INPUT."""
     for version in (4, 6):
-        for table in map(names.incoming_table, IPTABLES_BACKENDS):
-            if nftables.has_table(version, table):
-                nftables.commit([f"delete table {family_keyword(version)} {table}"])
+        nftables.delete_tables(version, *map(names.incoming_table, IPTABLES_BACKENDS))
     for version in (4, 6):
         for program in programs(version).values():
             _apply(program, partial(removal_commands, names))

@@ -164,8 +164,15 @@ def policy_tables(names: KernelNames) -> list[str]:
 
 def delete_policy_tables(names: KernelNames) -> None:
     """Deletes a node's tables for NetworkPolicies. Raises: OSError."""
-    if tables := policy_tables(names):
-        commit(f"delete table inet {name}" for name in tables)
+    delete_tables(0, *policy_tables(names))
+
+
+def delete_tables(version: int, *tables: str) -> None:
+    """Deletes those of the tables that exist. `version` is the IP version, or 0 for inet. Raises: OSError."""
+    family = {0: "inet", 4: "ip", 6: "ip6"}[version]
+    if existing := [table for table in tables if has_table(version, table)]:
+        # Another agent may delete an abandoned table first. Adding an existing table is no error.
+        commit(f"{verb} table {family} {table}" for table in existing for verb in ("add", "delete"))
 
 
 def _table_names(family: int) -> list[bytes]:
