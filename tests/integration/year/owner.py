@@ -73,6 +73,10 @@ class Operator:
             and not pod.metadata.HasField("deletionTimestamp")
         }
 
+    async def scaled_pods(self, application):
+        """Like `running`, but waits for the wanted number."""
+        return await until(lambda: self.running(application), lambda pods: len(pods) == application.replicas)
+
     async def shell(self, application, replica, script):
         code, out, err = await typed(f"exec -n {application.name} db-{replica} -- sh -c '{script}'")
         if code:
@@ -108,7 +112,7 @@ class Operator:
     async def places(self, application):
         """Returns the node with the data of each replica, also of one that is scaled away."""
         client = self.site.client
-        pods = await until(lambda: self.running(application), lambda pods: len(pods) == application.replicas)
+        pods = await self.scaled_pods(application)
         found = {replica: pod.spec.nodeName for replica, pod in pods.items()}
         for claim in (await client.list(PERSISTENT_VOLUME_CLAIM, application.name)).items:
             if anonymous := anonymous_volume_of(claim):

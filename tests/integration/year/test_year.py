@@ -43,11 +43,15 @@ async def update(operator, rng):
 
 async def scale(operator, rng):
     application = choose(operator, rng, lambda each: each.can_scale)
-    counts = [2, 1, 2] if application.replicas == 1 else [1]
+    await scale_to(operator, [application], [2, 1, 2] if application.replicas == 1 else [1])
+
+
+async def scale_to(operator, applications, counts):
     for replicas in counts:
-        application.replicas = replicas
-        await operator.deploy(application)
-        await until(lambda: operator.running(application), lambda pods: len(pods) == application.replicas)
+        for application in applications:
+            application.replicas = replicas
+            await operator.deploy(application)
+            await operator.scaled_pods(application)
         await operator.check_and_write()
     # A backup must know a volume before its disk may be destroyed.
     await operator.back_up()
@@ -166,12 +170,15 @@ async def rebuild_on_the_same_disks(operator, rng):
 
 
 async def rebuild_from_the_bucket(operator, rng):
+    # Their new deployments will lack the second replicas' claims, which the restore must bring back.
+    scaled = [each for each in operator.applications if each.can_scale]
+    await scale_to(operator, scaled, [2, 1])
     await install_anew(operator, keeps_nodes=False)
     for application in operator.applications:
         shutil.rmtree(operator.folder(application).path)
         roll_back(application, application.rows)
     await operator.enable_backups()
-    chosen = rng.sample(operator.applications, 3)
+    chosen = [*scaled, choose(operator, rng)]
     deployed = [each for each in operator.applications if each.has_folder or each in chosen]
     await operator.desk.type("apply -f class.yaml")
     for application in deployed:
@@ -188,11 +195,12 @@ async def rebuild_from_the_bucket(operator, rng):
     for application in operator.applications:
         verb = "restore" if application in deployed else "list"
         assert re.search(f"backup {verb} .*-n {application.name}", refusal)
+    # The objects of this one come from the new series, and its data from the old.
+    await operator.desk.type(f"delete statefulset db -n {scaled[-1].name}")
     for application in operator.applications:
         await operator.desk.type(f"backup restore {application.name}")
     assert "Emptied" not in (await operator.desk.type("backup status")).out
-    await operator.check_and_write()
-    await operator.back_up()
+    await scale_to(operator, scaled, [2])
 
 
 OWN_EVENTS = [update, scale, drain, new_card, rebuild_on_the_same_disks, rebuild_from_the_bucket]

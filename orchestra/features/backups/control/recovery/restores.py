@@ -10,7 +10,12 @@ from orchestra.features.backups.control.plan import Backup
 from orchestra.features.backups.control.recovery import names, recreated
 from orchestra.features.backups.control.recovery.catalog import Catalog
 from orchestra.features.backups.control.recovery.names import NAMESPACE, PROJECT, Contents, Subject, Subjects
-from orchestra.features.backups.control.recovery.selection import Found, live_subjects, look_up
+from orchestra.features.backups.control.recovery.selection import (
+    Found,
+    former_volumes,
+    live_subjects,
+    look_up,
+)
 from orchestra.features.backups.control.restoring import project_files
 from orchestra.features.backups.control.restoring.claims import is_recreated
 from orchestra.features.backups.control.restoring.history import SourceName, Version, name_of
@@ -42,7 +47,8 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
     restore = catalog.restore
     found = await look_up(catalog, selection, live)
     subject = names.only_one(found.matches, selection.name, found.titles)
-    versions = _versions(catalog, found.matches[subject].sources, selection.at)
+    former = set() if selection.at else await former_volumes(catalog, found, subject, live)
+    versions = _versions(catalog, found.matches[subject].sources.keys() | former, selection.at)
     for name in sorted(found.matches[subject].sources.keys() - versions.keys()):
         restore.reporter.warn(
             f"Warning: {found.titles[name]} has no backup from that time, and stays as it is"
@@ -55,7 +61,7 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
     running = live.get(_moved(subject, namespace), Contents()).workloads
     saved_workloads = found.saved.get(subject, Contents()).workloads
     if saved_workloads and not running:
-        return await _restore_deleted(catalog, found, subject, versions)
+        return await _restore_deleted(catalog, found, subject, versions, former)
     named = [each.saved for each in versions.values()]
     if (
         not named
@@ -116,8 +122,13 @@ async def _sources(catalog: Catalog, backup: Backup, versions: Mapping[SourceNam
 
 
 async def _restore_deleted(
-    catalog: Catalog, found: Found, subject: Subject, versions: Mapping[SourceName, Version]
+    catalog: Catalog,
+    found: Found,
+    subject: Subject,
+    versions: Mapping[SourceName, Version],
+    former: Collection[SourceName],
 ) -> int:
+    """The claims of the `former` sources are not among the objects of `found.backup`."""
     sources = await _sources(catalog, found.backup, versions)
     sources.named_alone = _named_alone(found, versions)
     stored = await stored_objects(sources.backup, with_secrets=True)
@@ -126,8 +137,11 @@ async def _restore_deleted(
     ]
     claims += [name.claim for name in found.saved[subject].sources]
     uids = uids_of(subject, stored.in_namespace(subject.namespace), claims)
-    part = Part(uids, [each.saved for each in versions.values()])
-    return await restore_namespace(catalog.restore, sources, subject.namespace, part)
+    part = Part(uids, [each.saved for name, each in versions.items() if name not in former])
+    code = await restore_namespace(catalog.restore, sources, subject.namespace, part)
+    if code or not former:
+        return code
+    return await restore_volumes(catalog.restore, sources, [versions[name].saved for name in sorted(former)])
 
 
 async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) -> int:

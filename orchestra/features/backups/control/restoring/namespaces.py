@@ -359,9 +359,11 @@ class _NamespaceRestore:
         if not is_unfinished and not self._replaces_data:
             self._keep(planned)
             return
-        await restored_claims.prepare_volume(
-            claim, self._stored, saved, self._relocation.node_for_claim(saved)
-        )
+        stored = self._stored
+        if stored.get(PERSISTENT_VOLUME, "", saved.volume) is None:
+            # The data is from a backup in which the claim had another volume.
+            stored = await stored_objects(self._sources.backup_of(saved), with_secrets=False)
+        await restored_claims.prepare_volume(claim, stored, saved, self._relocation.node_for_claim(saved))
         node = await self._relocation.node_for_volume(claim, saved)
         await restored_claims.restore_data(
             restore, claim, self._sources, saved, node, is_new=is_new, next_state=next_state
