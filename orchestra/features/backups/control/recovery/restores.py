@@ -7,15 +7,10 @@ from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.features.backups.control.folder_plan import pod_of
 from orchestra.features.backups.control.ledger.problems import time_text
 from orchestra.features.backups.control.plan import Backup
-from orchestra.features.backups.control.recovery import names, recreated
+from orchestra.features.backups.control.recovery import idle_replicas, names, recreated
 from orchestra.features.backups.control.recovery.catalog import Catalog
 from orchestra.features.backups.control.recovery.names import NAMESPACE, PROJECT, Contents, Subject, Subjects
-from orchestra.features.backups.control.recovery.selection import (
-    Found,
-    former_volumes,
-    live_subjects,
-    look_up,
-)
+from orchestra.features.backups.control.recovery.selection import Found, live_subjects, look_up
 from orchestra.features.backups.control.restoring import project_files
 from orchestra.features.backups.control.restoring.claims import is_recreated
 from orchestra.features.backups.control.restoring.history import SourceName, Version, name_of
@@ -47,8 +42,8 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
     restore = catalog.restore
     found = await look_up(catalog, selection, live)
     subject = names.only_one(found.matches, selection.name, found.titles)
-    former = set() if selection.at else await former_volumes(catalog, found, subject, live)
-    versions = _versions(catalog, found.matches[subject].sources.keys() | former, selection.at)
+    idle_claims = {} if selection.at else await idle_replicas.claims_of(catalog, found, subject, live)
+    versions = _versions(catalog, [*found.matches[subject].sources, *idle_claims], selection.at)
     for name in sorted(found.matches[subject].sources.keys() - versions.keys()):
         restore.reporter.warn(
             f"Warning: {found.titles[name]} has no backup from that time, and stays as it is"
@@ -61,7 +56,7 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
     running = live.get(_moved(subject, namespace), Contents()).workloads
     saved_workloads = found.saved.get(subject, Contents()).workloads
     if saved_workloads and not running:
-        return await _restore_deleted(catalog, found, subject, versions, former)
+        return await _restore_deleted(catalog, found, subject, versions, idle_claims.values())
     named = [each.saved for each in versions.values()]
     if (
         not named
@@ -126,9 +121,8 @@ async def _restore_deleted(
     found: Found,
     subject: Subject,
     versions: Mapping[SourceName, Version],
-    former: Collection[SourceName],
+    idle_claims: Collection[SavedObject],
 ) -> int:
-    """The claims of the `former` sources are not among the objects of `found.backup`."""
     sources = await _sources(catalog, found.backup, versions)
     sources.named_alone = _named_alone(found, versions)
     stored = await stored_objects(sources.backup, with_secrets=True)
@@ -137,11 +131,8 @@ async def _restore_deleted(
     ]
     claims += [name.claim for name in found.saved[subject].sources]
     uids = uids_of(subject, stored.in_namespace(subject.namespace), claims)
-    part = Part(uids, [each.saved for name, each in versions.items() if name not in former])
-    code = await restore_namespace(catalog.restore, sources, subject.namespace, part)
-    if code or not former:
-        return code
-    return await restore_volumes(catalog.restore, sources, [versions[name].saved for name in sorted(former)])
+    part = Part(uids, [each.saved for each in versions.values()], idle_claims)
+    return await restore_namespace(catalog.restore, sources, subject.namespace, part)
 
 
 async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) -> int:

@@ -7,7 +7,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.features.backups.control.plan import Backup
 from orchestra.features.backups.control.recovery import names
 from orchestra.features.backups.control.recovery.catalog import Catalog
-from orchestra.features.backups.control.recovery.names import VOLUME, Contents, Subject, Subjects
+from orchestra.features.backups.control.recovery.names import VOLUME, Subject, Subjects
 from orchestra.features.backups.control.restoring.history import SourceName, with_shared_versions
 from orchestra.features.backups.control.restoring.volumes import stored_objects
 from orchestra.features.backups.control.restoring.workloads import live_objects, readable
@@ -28,7 +28,7 @@ async def live_subjects(catalog: Catalog) -> Subjects:
     return _subjects(catalog, await live_objects(catalog.restore.client))
 
 
-async def _saved_subjects(catalog: Catalog, backup: Backup) -> Subjects:
+async def saved_subjects(catalog: Catalog, backup: Backup) -> Subjects:
     stored = await stored_objects(await catalog.open(backup), with_secrets=False)
     return _subjects(
         catalog, {kind.resource: readable(stored, kind) for kind in INVENTORY_KINDS}, backup.taken
@@ -69,7 +69,7 @@ async def look_up(catalog: Catalog, selection: Selection, live: Subjects) -> Fou
     best_rank = (False, False)
     for backup in reversed(catalog.until(selection.at)):
         try:
-            saved = await _saved_subjects(catalog, backup)
+            saved = await saved_subjects(catalog, backup)
         except OrchestraError as error:
             catalog.restore.reporter.warn(f"Warning: {backup.name} is skipped: {error}")
             continue
@@ -90,25 +90,3 @@ async def look_up(catalog: Catalog, selection: Selection, live: Subjects) -> Fou
         f'no backup has an application, a project, a namespace or a volume "{selection.name}"{where}: see '
         f"`orchestra backup list`. {catalog.other_series()}".strip()
     )
-
-
-async def former_volumes(catalog: Catalog, found: Found, subject: Subject, live: Subjects) -> set[SourceName]:
-    """Returns the further volumes that a subject had in the backups from before its redeployment.
-
-    A new deployment lacks, for example, the claims of replicas that had been scaled away.
-    """
-    backups = set()
-    for history in (catalog.histories[name] for name in found.matches[subject].sources):
-        chosen = history.choose()
-        if chosen and (chosen.backup.series != found.backup.series or history.versions[-1].is_emptied):
-            backups.add(chosen.backup)
-    former = set()
-    for backup in sorted(backups):
-        saved = await _saved_subjects(catalog, backup)
-        for name in saved.get(subject, Contents()).sources.keys() & catalog.histories.keys():
-            last = catalog.histories[name].versions[-1]
-            # A claim that exists may be excluded or another application's. One with later backups was deleted
-            # after the new deployment.
-            if Subject(VOLUME, *name) not in live and (last.backup, last.saved.type) == (backup, "volume"):
-                former.add(name)
-    return former - found.matches[subject].sources.keys()

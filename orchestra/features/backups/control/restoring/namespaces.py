@@ -23,7 +23,7 @@ from orchestra.features.backups.control.restoring.sources import NOTHING_REPLACE
 from orchestra.features.backups.control.restoring.storage import StorageRestore
 from orchestra.features.backups.control.restoring.volumes import stored_objects
 from orchestra.features.backups.control.restoring.workloads import Relocation, readable
-from orchestra.features.backups.control.stored_objects import StoredObjects
+from orchestra.features.backups.control.stored_objects import SavedObject, StoredObjects
 from orchestra.features.backups.model.inventory import INVENTORY_KINDS, data_sources
 from orchestra.objects import volumes
 from orchestra.objects.exposure.nodes import place_of
@@ -36,6 +36,7 @@ from orchestra.objects.kinds import (
     NAMESPACE,
     NODE,
     PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
     SERVICE_ACCOUNT,
     SERVICE_CIDR,
     Kind,
@@ -53,6 +54,8 @@ class Part(NamedTuple):
 
     uids: Collection[str]
     sources: Sequence[SavedVolume]
+    # Further claims, from the backups that have their data.
+    earlier_claims: Collection[SavedObject]
 
 
 async def restore_namespace(
@@ -134,6 +137,8 @@ class _NamespaceRestore:
         objects = [
             each for each in stored.in_namespace(old_name) if not part or each[1].metadata.uid in part.uids
         ]
+        if part:
+            objects += [(PERSISTENT_VOLUME_CLAIM, each) for each in part.earlier_claims]
         self._planned, self._warnings = plan.plan_namespace(objects, target)
         self._replaces_data = restore.request.overwrite or part is not None
         self._relocation = folders.relocation
