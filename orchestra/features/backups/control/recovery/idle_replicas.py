@@ -18,7 +18,7 @@ from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 async def claims_of(
     catalog: Catalog, found: Found, subject: Subject, live: Subjects
 ) -> dict[SourceName, SavedObject]:
-    """Returns those that the cluster lacks, and whose provisioned volumes have backups of their own."""
+    """Returns the idle replicas' claims that the cluster lacks. It omits shared, NFS and CSI volumes."""
     restored = found.matches[subject].sources.keys()
     backups = set()
     for history in (catalog.histories[name] for name in restored):
@@ -28,12 +28,15 @@ async def claims_of(
     claims: dict[SourceName, SavedObject] = {}
     for backup in sorted(backups):
         others = set(_counterparts(await saved_subjects(catalog, backup), subject, restored))
-        for name in sorted((others - restored) & found.titles.keys()):
+        idle = (others - restored) & found.titles.keys()
+        if not idle:
+            continue
+        stored = await stored_objects(await catalog.open(backup), with_secrets=False)
+        for name in sorted(idle):
             last = catalog.histories[name].versions[-1]
             # A claim with later backups was deleted after the new deployment.
             if Subject(VOLUME, *name) in live or last.backup != backup or last.saved_under:
                 continue
-            stored = await stored_objects(await catalog.open(backup), with_secrets=False)
             claim = stored.get(PERSISTENT_VOLUME_CLAIM, *name)
             volume = stored.get(PERSISTENT_VOLUME, "", last.saved.volume)
             if claim is not None and volume is not None and volumes.is_provisioned(volume):
