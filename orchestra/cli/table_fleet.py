@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 def fleet_features() -> "FleetFeatures":
     from orchestra.features.backups.hosts.fleet import ensure_restic
     from orchestra.features.compose.hosts import DATA_OWNER
-    from orchestra.features.drbd.hosts import mirror_findings
+    from orchestra.features.drbd.hosts import mirror_problems
     from orchestra.features.ingress.hosts.fleet import ensure_haproxy
     from orchestra.features.mesh.hosts.joining import FleetMesh
     from orchestra.hosts.fleet.features import FleetFeatures
@@ -25,7 +25,7 @@ def fleet_features() -> "FleetFeatures":
             ensure_restic,
         ),
         mesh=FleetMesh,
-        mirror_findings=mirror_findings,
+        mirror_problems=mirror_problems,
         data_owner=DATA_OWNER,
     )
 

@@ -426,16 +426,18 @@ class Client(
         nodes: int = 0,
         applications: int = 0,
         problems: int = 0,
+        is_thorough: bool = False,
         timeout: float | None = None,
     ) -> "insight_pb.OverviewUpdate":
         """Returns what `summary` does, and a card with the health and addresses of nodes and applications.
 
         nodes, applications: how many cards of each to include, the unhealthy ones first; up to 200.
+        is_thorough: also repeat the checks whose results may otherwise be up to 30 seconds old.
         """
         from orchestra.client.calls import insight
         from orchestra.pb.insight_v1_pb2 import OverviewRequest
 
-        request = OverviewRequest(namespace=namespace, problems=problems)
+        request = OverviewRequest(namespace=namespace, problems=problems, is_thorough=is_thorough)
         request.nodes.limit = nodes
         request.applications.limit = applications
         return await insight.overview(self._connection, request, timeout)

@@ -1,20 +1,22 @@
 """Changes the records of host folders, and looks them and the pods' uses of them up in the informers."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from orchestra.apiserver import ObjectStore, authors
 from orchestra.base.errors import NotFound
 from orchestra.informers.volume_caches import VolumeCaches
-from orchestra.objects.findings import missing_data
-from orchestra.objects.findings.finding import Finding
-from orchestra.objects.findings.missing_data import DATA_MISSING
 from orchestra.objects.kinds import CONFIG_MAP, JOB, REPLICA_SET, REPLICATION_CONTROLLER, Kind
 from orchestra.objects.pods.references import needs_folder_records
+from orchestra.objects.problems import missing_data
+from orchestra.objects.problems.missing_data import DATA_MISSING
+from orchestra.objects.problems.problem import Problem
 from orchestra.objects.volumes import folder_uses
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord, read_records
 from orchestra.objects.volumes.folder_uses import FolderUse
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import apps, batch, core, meta, storage
 
 if TYPE_CHECKING:
@@ -57,14 +59,16 @@ class FolderCaches(VolumeCaches):
     def namespaces_with_records(self) -> list[str]:
         return sorted(each.metadata.namespace for each in self.config_maps.by_index(_WITH_RECORDS, RECORDS))
 
-    def missing_data_findings(self) -> list[tuple[str, Finding]]:
-        """Returns a finding, with its namespace, for each claim and folder that lacks its data."""
-        claims = self.claims.by_index(_LACKING, _LACKING)
-        found = [(each.metadata.namespace, missing_data.of_claim(each)) for each in claims]
+    def missing_data_problems(self) -> Iterator[Problem]:
+        """Yields the claims and folders that lack their data. A folder's subject is only its namespace."""
+        for claim in self.claims.by_index(_LACKING, _LACKING):
+            if problem := missing_data.of_claim(claim):
+                yield replace(problem, subject=ObjectName.of(claim))
         for namespace in self.namespaces_with_records():
-            missing = (each for each in self.records(namespace) if each.missing)
-            found += [(namespace, missing_data.of_folder(namespace, each)) for each in missing]
-        return [(namespace, finding) for namespace, finding in found if finding is not None]
+            for record in self.records(namespace):
+                if record.missing:
+                    subject = ObjectName(namespace, record.claim, record.claim and self.claims.kind.kind)
+                    yield replace(missing_data.of_folder(namespace, record), subject=subject)
 
     def uses_of(self, pod: core.Pod) -> list[FolderUse]:
         return folder_uses.uses_of(pod, partial(self._volume_of_name, pod.metadata.namespace))

@@ -4,13 +4,15 @@ The indexes follow the references between these objects backwards, for example f
 """
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from orchestra.objects.findings import deleted_claims
-from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS
+from orchestra.objects.problems import deleted_claims
+from orchestra.objects.problems.problem import Problem
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import are_bound, link_source, matching, storage_class_name_of
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core, storage
 
 if TYPE_CHECKING:
@@ -63,27 +65,27 @@ class VolumeCaches:
         """The pods that use a claim."""
         return self.pods.by_index(_BY_CLAIM, key)
 
-    def pending_erasures(self, pod: core.Pod) -> list[tuple[storage.PersistentVolumeClaim, Finding]]:
-        """The deleted claims whose data is erased if this pod stops, each with its finding."""
+    def pending_erasures(self, pod: core.Pod) -> list[tuple[storage.PersistentVolumeClaim, Problem]]:
+        """The deleted claims whose data is erased if this pod stops, each with its problem."""
         claims = (self.claims.get(pod.metadata.namespace, name) for name in deleted_claims.held_claims(pod))
         return [
-            (claim, deleted_claims.finding_of(claim, pod))
+            (claim, deleted_claims.problem_of(claim, pod))
             for claim in claims
             if claim is not None and deleted_claims.is_doomed(claim, self.volume_of(claim))
         ]
 
     def why_pods_must_stay(self, pods: Iterable[core.Pod]) -> str:
         """Which data would be erased if these pods stopped, and the remedy, or ""."""
-        return next((str(finding) for pod in pods for _, finding in self.pending_erasures(pod)), "")
+        return next((str(problem) for pod in pods for _, problem in self.pending_erasures(pod)), "")
 
-    def erasure_findings(self, deleted_before_ns: int) -> list[tuple[str, Finding]]:
-        """A finding, with its namespace, for each such claim that was deleted before this wall time."""
+    def erasure_problems(self, deleted_before_ns: int) -> list[Problem]:
+        """A problem for each such claim that was deleted before this wall time."""
         found = {
-            matching.claim_key(claim): (claim.metadata.namespace, finding)
+            matching.claim_key(claim): replace(problem, subject=ObjectName.of(claim))
             for claim in self.claims.list()
             if 0 < ns_of(claim.metadata.deletionTimestamp) < deleted_before_ns
             for pod in self.pods_using(matching.claim_key(claim))
-            for held, finding in self.pending_erasures(pod)
+            for held, problem in self.pending_erasures(pod)
             if held is claim
         }
         return list(found.values())

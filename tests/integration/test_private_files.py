@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.features.diagnosis.model.cluster import node_findings
+from orchestra.features.diagnosis.model.nodes import node_problems
 from orchestra.objects.kinds import NODE, POD
 from tests.integration.api_master import serving
 from tests.integration.network import as_nobody
@@ -120,7 +120,7 @@ async def test_status_names_the_pods_that_were_started_without_a_view(tmp_path: 
     async def problems() -> list[str]:
         node = await master.client.get(NODE, "", "n1")
         return [
-            f"{each.problem}; {each.remedy}" for each in node_findings([node]) if "private" in each.problem
+            f"{each.problem}; {each.remedy}" for each in node_problems([node]) if "private" in each.problem
         ]
 
     async def start(name: str) -> None:

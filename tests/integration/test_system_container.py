@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.features.drbd.hosts import mirror_findings
+from orchestra.features.drbd.hosts import mirror_problems
 from orchestra.hosts.doctor.between_hosts import ExaminedHost
 from orchestra.hosts.doctor.facts import parse_facts
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
-from orchestra.hosts.fleet.preflight import installation_findings
+from orchestra.hosts.fleet.preflight import installation_problems
 from tests.images import registry, usual_images
 from tests.integration.clusters import PATIENT, PATIENT_COMMAND
 from tests.integration.netns_cluster import ORCHESTRA
@@ -163,7 +163,7 @@ def test_the_checks_know_a_container_and_whether_it_may_nest(inside: list[str]) 
     def findings(*through: str) -> str:
         facts = parse_facts(run(*inside, *through, "sh", "-c", FACTS_SCRIPT, "sh", ""), 0, 0)
         host = ExaminedHost("box", ADDRESS, facts, MachinePurpose())
-        return "\n".join(map(str, (*installation_findings(host), *mirror_findings(facts, host.purpose))))
+        return "\n".join(map(str, (*installation_problems(host), *mirror_problems(facts, host.purpose))))
 
     assert "a container cannot use DRBD" in findings()
     assert "nesting" not in findings()

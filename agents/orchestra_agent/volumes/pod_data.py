@@ -7,8 +7,8 @@ from functools import partial
 from orchestra.aio.actor import actor_of
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.objects import volumes
-from orchestra.objects.findings import missing_data
 from orchestra.objects.pods.references import needs_folder_records
+from orchestra.objects.problems import missing_data
 from orchestra.objects.volumes.folder_uses import uses_of
 from orchestra.objects.volumes.host_paths import IS_HALF_RESTORED
 from orchestra.pb import core
@@ -58,9 +58,9 @@ class PodData:
         namespace = self._pod.metadata.namespace
         for name in volumes.claim_names(self._pod):
             claim = self._catalog.claims.get((namespace, name))
-            finding = None if claim is None else missing_data.of_claim(claim)
-            if finding is not None:
-                raise VolumeFailure(missing_data.waiting_message(finding))
+            problem = None if claim is None else missing_data.of_claim(claim)
+            if problem is not None:
+                raise VolumeFailure(missing_data.waiting_message(problem))
             volume = self._catalog.volume_of(namespace, name)
             # `bound_volume` has a better reason for these.
             if volume is None or volumes.is_mirrored(volume) or self._catalog.why_unusable(volume):

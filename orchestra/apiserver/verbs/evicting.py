@@ -81,7 +81,7 @@ class Evictor:
 
         Raises: TooManyRequests if a budget forbids the eviction, or if it would erase a claim; BadRequest.
         """
-        from orchestra.objects.findings.deleted_claims import why_pods_must_stay
+        from orchestra.objects.problems.deleted_claims import why_pods_must_stay
 
         # What cannot wait, such as a preemption, goes ahead, and the binder keeps the claim's data.
         why = "" if cause.is_delete else await why_pods_must_stay([pod], self._read)

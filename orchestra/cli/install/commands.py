@@ -41,7 +41,7 @@ from orchestra.hosts.install.machine import open_machine, refuse_foreign_data, r
 from orchestra.hosts.install.plan import InstallRequest, parse_changes
 from orchestra.hosts.services.environment import KEPT_VARIABLES, read_environment, with_changes
 from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, ENVIRONMENT_FILE, MASTER
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem
 from orchestra.objects.volumes import VOLUMES_FOLDER
 from orchestra.security.auth.tokens import JOIN_VARIABLE, parse_join_string
 
@@ -102,9 +102,9 @@ def _request(session: Session) -> InstallRequest:
     return InstallRequest(options.name, options.address, join, changes, options.yes, options.upgrade)
 
 
-async def _offer_fix(session: Session, progress: FleetProgress, finding: Finding) -> bool:
-    problem = str(finding)
-    return await ask(session, progress, f"{problem[:1].upper()}{problem[1:]}\nFix this now?", default=True)
+async def _offer_fix(session: Session, progress: FleetProgress, problem: Problem) -> bool:
+    text = str(problem)
+    return await ask(session, progress, f"{text[:1].upper()}{text[1:]}\nFix this now?", default=True)
 
 
 async def install(features: FleetFeatures, session: Session) -> int:

@@ -34,8 +34,8 @@ from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_upgrade
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.problems.problem import abbreviate_names
 
 if TYPE_CHECKING:
     from orchestra.pb import core

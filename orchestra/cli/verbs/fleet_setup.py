@@ -23,7 +23,7 @@ from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.finding import abbreviate_names
+from orchestra.objects.problems.problem import abbreviate_names
 
 
 def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:

@@ -84,7 +84,7 @@ def _read_applications(session: Session) -> Deployable:
 
 def _install_nft(session: Session) -> None:
     """Installs nft, the program that the pod network needs, if it is missing. Raises: OrchestraError."""
-    from orchestra.hosts.doctor.host import missing_nft_findings
+    from orchestra.hosts.doctor.host import missing_nft_problems
     from orchestra.hosts.doctor.local_machine import apply_fix, local_facts
     from orchestra.hosts.doctor.purpose import MachinePurpose
 
@@ -92,14 +92,14 @@ def _install_nft(session: Session) -> None:
         raise UsageError("only root can install packages: run this as root, or without --fix")
     # The default MachinePurpose says that the machine will run both a master and an agent.
     purpose = MachinePurpose()
-    for finding in missing_nft_findings(local_facts(purpose)):
-        if not finding.fix:
+    for problem in missing_nft_problems(local_facts(purpose)):
+        if not problem.fix:
             raise OrchestraError(
                 "there is no apt-get, dnf or apk here: install the package nftables yourself"
             )
         session.warn("installing the package nftables")
         try:
-            apply_fix(finding)
+            apply_fix(problem)
         except OrchestraError as error:
             raise OrchestraError(f"cannot install the package nftables: {error}") from None
 

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import AlreadyExists, Conflict, NotFound, OrchestraError
-from orchestra.objects.findings import missing_data
 from orchestra.objects.kinds import CONFIG_MAP, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.problems import missing_data
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.folder_records import RECORDS, START_EMPTY, FolderRecord
 from orchestra.pb import core, meta, storage

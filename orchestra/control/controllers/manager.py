@@ -24,7 +24,7 @@ from orchestra.control.controllers.network.sleeping_workloads import ScaleToZero
 from orchestra.control.controllers.node.lifecycle import NodeLifecycleReconciler
 from orchestra.control.home.tracker import Home
 from orchestra.informers import Informers
-from orchestra.objects.findings.missing_data import GoodBackup, GoodBackups
+from orchestra.objects.problems.missing_data import GoodBackup, GoodBackups
 
 Load = Callable[[], Factory[Runnable]]
 

@@ -20,7 +20,7 @@ from orchestra.control.scheduling.plugins.contract import MAX_SCORE
 from orchestra.informers.attachment_caches import AttachmentCaches
 from orchestra.informers.storage_capacity import UNLIMITED, CapacityTracker, DiskDemand
 from orchestra.objects import volumes
-from orchestra.objects.findings import missing_data
+from orchestra.objects.problems import missing_data
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage
 
@@ -138,9 +138,9 @@ class PodClaims:
             if claim.spec.volumeName:
                 return f'is not bound to its volume "{claim.spec.volumeName}"'
             volume = next(iter(self._prebound_volumes(claim)), None)
-            finding = missing_data.of_claim(claim)
-            if volume is None and finding is not None:
-                return f"is {missing_data.waiting_message(finding)}"
+            problem = missing_data.of_claim(claim)
+            if volume is None and problem is not None:
+                return f"is {missing_data.waiting_message(problem)}"
             if volume is None and not matching.waits_for_pod(self._caches.class_of(claim)):
                 return _why_unbound(claim, self._caches.class_of(claim))
             needs.unbound.append(claim)

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from orchestra.features.backups.control.reporting import BackupReporter
     from orchestra.features.backups.control.scheduled import ScheduledBackups
     from orchestra.master.control_plane import ControlPlane
-    from orchestra.objects.findings.missing_data import GoodBackup
+    from orchestra.objects.problems.missing_data import GoodBackup
     from orchestra.store.replication.member import Member
 
 _LOCAL_SNAPSHOTS = "local-snapshots"

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -17,6 +18,7 @@ from orchestra.features.diagnosis.control.sources import InsightSources, Masters
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.settings import MasterSettings
+from orchestra.pb.trust_v1_pb2 import SECURE
 
 if TYPE_CHECKING:
     from orchestra.features.ingress.control.context import Edge
@@ -64,10 +66,12 @@ class MasterDiagnosis:
             members=lambda: () if members is None else members.list_members().members,
             refusals=self._backend.refusals,
             actor_trees=server.cluster.actor_trees.of_masters,
-            faults=self._faults.findings,
+            faults=self._faults.problems,
             sign_in_problem=self._sign_in_problem,
-            backups=None if members is None else partial(self._backups.summary, plane.informers),
+            is_secure=lambda: self._backend.gate.keys.trust.stage == SECURE,
         )
+        if members is not None:
+            masters = replace(masters, backups=partial(self._backups.summary, plane.informers))
         insight = InsightLeader(
             server.store, sources, self._insight.history, masters, server.usage, plane.objects
         )

@@ -1,7 +1,7 @@
 """The checks of a node for mirrored volumes.
 
 Most clusters have no such volumes. So `orchestra doctor` and `orchestra fleet up` run these checks only with
---mirrored, or if they find a volume of that kind. Each finding is a warning. The agent checks the same in
+--mirrored, or if they find a volume of that kind. Each problem is a warning. The agent checks the same in
 `features/drbd/support.py`, and notices a fix without a restart.
 """
 
@@ -12,13 +12,13 @@ from orchestra.base.addresses import MIRROR_PORTS
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import open_range_command
 from orchestra.hosts.doctor.kernel_modules import (
-    extra_modules_finding,
-    kernel_update_findings,
-    next_kernel_findings,
+    extra_modules_problem,
+    kernel_update_problems,
+    next_kernel_problems,
 )
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import AGENT
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem, Severity
 
 _INSTALL_COMMANDS: Final = {
     # drbd-utils recommends a mail server.
@@ -42,57 +42,72 @@ _MODULES: Final = frozenset(("drbd", "loop"))
 _CONSEQUENCE: Final = "so this machine cannot hold mirrored volumes"
 
 
-def mirror_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
+def mirror_problems(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Problem]:
     """Yields what keeps a machine from holding copies of mirrored volumes."""
     if AGENT not in purpose.roles:
         return
     if facts.is_container:
-        problem = f"a container cannot use DRBD, {_CONSEQUENCE}"
-        yield Finding(problem, "use a virtual machine, or the StorageClass `replicated`", is_fatal=False)
+        cause = f"a container cannot use DRBD, {_CONSEQUENCE}"
+        yield Problem(
+            "machine/drbd/container",
+            Severity.WARNING,
+            cause,
+            "use a virtual machine, or the StorageClass `replicated`",
+        )
         return
-    yield from _program_findings(facts)
-    yield from _module_findings(facts)
+    yield from _program_problems(facts)
+    yield from _module_problems(facts)
     if "version" in facts.drbd_conflicts:
-        problem = f"the kernel module drbd is not version 8.4, {_CONSEQUENCE}"
+        cause = f"the kernel module drbd is not version 8.4, {_CONSEQUENCE}"
         remedy = "if nothing else needs DRBD 9, remove its package (drbd-dkms or kmod-drbd9x), and reboot"
-        yield Finding(problem, remedy, is_fatal=False)
+        yield Problem("machine/drbd/version", Severity.WARNING, cause, remedy)
     if "resources" in facts.drbd_conflicts:
-        problem = f"/etc/drbd.d has other DRBD resources, {_CONSEQUENCE}"
-        yield Finding(problem, "remove their *.res files if they are unused", is_fatal=False)
-    yield from _firewall_findings(facts, purpose)
+        cause = f"/etc/drbd.d has other DRBD resources, {_CONSEQUENCE}"
+        yield Problem(
+            "machine/drbd/other-resources",
+            Severity.WARNING,
+            cause,
+            "remove their *.res files if they are unused",
+        )
+    yield from _firewall_problems(facts, purpose)
 
 
-def _installation_finding(problem: str, manager: str, packages: str) -> Finding:
+def _installation_problem(cause: str, manager: str, packages: str) -> Problem:
     command = f"{_INSTALL_COMMANDS[manager]} {packages}"
     fix = f"export DEBIAN_FRONTEND=noninteractive; {command}"
-    return Finding(problem, f"run `{command}`", is_fatal=False, fix=fix)
+    return Problem("machine/drbd/packages", Severity.WARNING, cause, f"run `{command}`", fix=fix)
 
 
-def _program_findings(facts: MachineFacts) -> Iterator[Finding]:
+def _program_problems(facts: MachineFacts) -> Iterator[Problem]:
     missing = [name for name in _PACKAGES if name in facts.missing_for_mirrors]
     if not missing:
         return
-    problem = f"{', '.join(missing)} {'are' if len(missing) > 1 else 'is'} missing, {_CONSEQUENCE}"
+    cause = f"{', '.join(missing)} {'are' if len(missing) > 1 else 'is'} missing, {_CONSEQUENCE}"
     for index, manager in enumerate(_INSTALL_COMMANDS):
         if manager in facts.programs:
             packages = dict.fromkeys(_PACKAGES[name][index] for name in missing)
-            yield _installation_finding(problem, manager, " ".join(packages))
+            yield _installation_problem(cause, manager, " ".join(packages))
             return
-    yield Finding(problem, "install drbd-utils, e2fsprogs, util-linux, kmod and nftables", is_fatal=False)
+    yield Problem(
+        "machine/drbd/programs",
+        Severity.WARNING,
+        cause,
+        "install drbd-utils, e2fsprogs, util-linux, kmod and nftables",
+    )
 
 
-def _module_findings(facts: MachineFacts) -> Iterator[Finding]:
+def _module_problems(facts: MachineFacts) -> Iterator[Problem]:
     missing = sorted(facts.missing_for_mirrors & _MODULES)
     if missing:
-        problem = f"the kernel has no module {' or '.join(missing)}, {_CONSEQUENCE}"
+        cause = f"the kernel has no module {' or '.join(missing)}, {_CONSEQUENCE}"
         remedy = "boot a kernel that has it, such as the standard one of Debian or Raspberry Pi OS"
-        yield extra_modules_finding(facts, problem, kernel=facts.kernel, otherwise=remedy)
+        yield extra_modules_problem(facts, cause, kernel=facts.kernel, otherwise=remedy)
     else:
-        yield from next_kernel_findings(facts, _MODULES, "mirrored volumes")
-        yield from kernel_update_findings(facts, "mirrored volumes")
+        yield from next_kernel_problems(facts, _MODULES, "mirrored volumes")
+        yield from kernel_update_problems(facts, "mirrored volumes")
 
 
-def _firewall_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
+def _firewall_problems(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Problem]:
     ports = f"{MIRROR_PORTS[0]}-{MIRROR_PORTS[-1]}"
     for chain in facts.firewalls:
         # An agent with a pod network adds its own rules to firewalld and iptables, which ufw uses too.
@@ -100,5 +115,10 @@ def _firewall_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator
         if is_opened or not chain.blocks(MIRROR_PORTS[0], MIRROR_PORTS[-1]):
             continue
         command = open_range_command(chain.owner, "tcp", ports, chain.chain)
-        problem = f"{chain.owner} has no rule for the TCP ports {ports}, which mirrored volumes need"
-        yield Finding(problem, f"open them to the ADDRESS of each other node: `{command}`", is_fatal=False)
+        cause = f"{chain.owner} has no rule for the TCP ports {ports}, which mirrored volumes need"
+        yield Problem(
+            "machine/firewall/drbd",
+            Severity.WARNING,
+            cause,
+            f"open them to the ADDRESS of each other node: `{command}`",
+        )

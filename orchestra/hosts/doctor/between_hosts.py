@@ -2,7 +2,7 @@
 
 They find duplicate names and addresses, clocks that differ, and ports that one host cannot reach on another.
 All functions are pure: the caller tests the connections that `paths_to_probe` lists, and passes the failed
-ones to `blocked_port_findings`. Hosts are identified by their index in the list `hosts`.
+ones to `blocked_port_problems`. Hosts are identified by their index in the list `hosts`.
 """
 
 from collections import defaultdict
@@ -10,13 +10,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import IPv4Address
 from typing import Final, NamedTuple
 
-from orchestra.hosts.doctor.clocks import clock_skew_findings, median_offset
+from orchestra.hosts.doctor.clocks import clock_skew_problems, median_offset
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import close_port_command, open_port_remedy, saving_firewalls
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.services.layout import AGENT, FIREWALL_RECORD, MASTER
-from orchestra.objects.findings.finding import DUPLICATE_MACHINE_ID_REMEDY, Finding, abbreviate_names
 from orchestra.objects.network.sites import is_public
+from orchestra.objects.problems.problem import (
+    DUPLICATE_MACHINE_ID_REMEDY,
+    Problem,
+    Severity,
+    abbreviate_names,
+)
 
 # Creates the record of `firewall_rules.py`. The next examination begins by adding the rules.
 _MANAGE_FIREWALL: Final = f'f={FIREWALL_RECORD}; mkdir -p "${{f%/*}}" && {{ [ -s $f ] || echo >$f; }}'
@@ -54,33 +59,38 @@ class ProbePath(NamedTuple):
         return target.address if hosts[self.source].site == target.site else target.master_address
 
 
-def between_hosts_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int, Finding]]:
-    """Yields findings about duplicate names, addresses and machine ids, wrong clocks and unknown addresses.
+def between_hosts_problems(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int, Problem]]:
+    """Yields problems about duplicate names, addresses and machine ids, wrong clocks and unknown addresses.
 
-    Each finding comes with the index of its host.
+    Each problem comes with the index of its host.
     """
     for index, first in _duplicates(hosts, (host.name for host in hosts)):
-        problem = f'the name "{first.name}" is also that of the host at {first.address}'
+        cause = f'the name "{first.name}" is also that of the host at {first.address}'
         remedy = "give it a `name` in the inventory, or rename it: `hostnamectl set-hostname NAME`"
-        yield index, Finding(problem, remedy, is_fatal=True)
+        yield index, Problem("machine/name/duplicate", Severity.FATAL, cause, remedy)
     for index, first in _duplicates(
         hosts, (host.address and f"{host.address} {host.site}" for host in hosts)
     ):
-        problem = f"the address {first.address} is also that of {first.name}"
+        cause = f"the address {first.address} is also that of {first.name}"
         remedy = "list each machine once, or give it an `address` in the inventory"
-        yield index, Finding(problem, remedy, is_fatal=True)
+        yield index, Problem("machine/address/duplicate", Severity.FATAL, cause, remedy)
     for index, first in _duplicates(hosts, (host.facts.machine_id for host in hosts)):
-        problem = f"the machine id is a copy of {first.name}'s, so DHCP may give both one address"
-        yield index, Finding(problem, DUPLICATE_MACHINE_ID_REMEDY, is_fatal=False)
+        cause = f"the machine id is a copy of {first.name}'s, so DHCP may give both one address"
+        yield index, Problem("machine/machine-id", Severity.WARNING, cause, DUPLICATE_MACHINE_ID_REMEDY)
     median = median_offset([host.facts.clock for host in hosts])
     reference_name = "those of the other hosts" if len(hosts) > 1 else "that of the machine that you type on"
     for index, host in enumerate(hosts):
         is_master = MASTER in host.purpose.roles
-        for finding in clock_skew_findings(host.facts, median, reference_name, is_master):
-            yield index, finding
+        for problem in clock_skew_problems(host.facts, median, reference_name, is_master):
+            yield index, problem
         if not host.address:
-            problem = "the address that other hosts reach it at is unknown"
-            yield index, Finding(problem, "give it an `address` in the inventory", is_fatal=True)
+            cause = "the address that other hosts reach it at is unknown"
+            yield (
+                index,
+                Problem(
+                    "machine/address/unknown", Severity.FATAL, cause, "give it an `address` in the inventory"
+                ),
+            )
 
 
 def _duplicates(hosts: Sequence[ExaminedHost], values: Iterable[str]) -> Iterator[tuple[int, ExaminedHost]]:
@@ -119,20 +129,20 @@ def paths_to_probe(hosts: Sequence[ExaminedHost]) -> list[ProbePath]:
     return [path for path in paths if path.source != path.target and path.address(hosts)]
 
 
-def blocked_port_findings(
+def blocked_port_problems(
     hosts: Sequence[ExaminedHost], blocked: Iterable[ProbePath]
-) -> Iterator[tuple[int, Finding]]:
-    """Yields one finding for each blocked port, with the index of the host that the port belongs to."""
+) -> Iterator[tuple[int, Problem]]:
+    """Yields one problem for each blocked port, with the index of the host that the port belongs to."""
     sources = defaultdict(list)
     for path in blocked:
         sources[path.target, path.port, path.address(hosts)].append(hosts[path.source])
     for (index, port, address), callers in sources.items():
         host = hosts[index]
         names = abbreviate_names([each.name for each in callers])
-        problem = f"{names} cannot reach {port} at {address}, which {port.use} needs"
+        cause = f"{names} cannot reach {port} at {address}, which {port.use} needs"
         is_fatal = port != VXLAN_PORT or any(_needs_tunnel(host, each) for each in callers)
         if not is_fatal:
-            problem += " once nodes are on different networks"
+            cause += " once nodes are on different networks"
         remedy = open_port_remedy(host.facts.firewalls, port)
         # The address of another site's router is unknown, and may change.
         has_known_caller = any(
@@ -145,7 +155,16 @@ def blocked_port_findings(
         if host.facts.lacks_address(host.address):
             remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"
             fix = ""
-        yield index, Finding(problem, remedy, is_fatal, fix=fix)
+        yield (
+            index,
+            Problem(
+                f"machine/firewall/{port.number}",
+                Severity.FATAL if is_fatal else Severity.WARNING,
+                cause,
+                remedy,
+                fix=fix,
+            ),
+        )
 
 
 def _firewall_fix(host: ExaminedHost) -> str:
@@ -154,8 +173,8 @@ def _firewall_fix(host: ExaminedHost) -> str:
     )
 
 
-def public_port_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int, Finding]]:
-    """Yields a finding for each host whose ufw or firewalld opens an internal port to everybody.
+def public_port_problems(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int, Problem]]:
+    """Yields a problem for each host whose ufw or firewalld opens an internal port to everybody.
 
     The fix adds only the rules that take its place. The rule itself may be the owner's.
     """
@@ -173,9 +192,9 @@ def public_port_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int, F
                 remedy = f"run `{command}`"
                 if not host.has_managed_firewall:
                     remedy += ", but first admit the cluster's machines"
-                problem = f"{owner} opens {' and '.join(map(str, ports))} to everybody"
+                cause = f"{owner} opens {' and '.join(map(str, ports))} to everybody"
                 fix = _firewall_fix(host) if len(hosts) > 1 else ""
-                yield index, Finding(problem, remedy, is_fatal=False, fix=fix)
+                yield index, Problem("machine/firewall/open", Severity.WARNING, cause, remedy, fix=fix)
 
 
 def _needs_tunnel(host: ExaminedHost, other: ExaminedHost) -> bool:

@@ -9,8 +9,8 @@ from statistics import median
 from typing import Final
 
 from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts
-from orchestra.objects.findings.finding import Finding
 from orchestra.objects.printers.ages import human_duration
+from orchestra.objects.problems.problem import Problem, Severity
 
 # How far a clock may be off. The clocks of masters timestamp objects and start CronJobs. Those of other
 # machines only timestamp logs.
@@ -21,13 +21,13 @@ _BEHIND_FILES_SECONDS_MAX: Final = 86_400
 _SET_NTP: Final = "timedatectl set-ntp true"
 
 
-def own_clock_findings(facts: MachineFacts, is_master: bool) -> Iterator[Finding]:
+def own_clock_problems(facts: MachineFacts, is_master: bool) -> Iterator[Problem]:
     """Yields the problems of a machine's clock that are visible without comparing it with another clock."""
     if facts.system_age_seconds < -_BEHIND_FILES_SECONDS_MAX:
         behind = human_duration(-facts.system_age_seconds)
-        yield _finding(facts, f"the clock is {behind} behind the date of the machine's own files")
+        yield _problem(facts, f"the clock is {behind} behind the date of the machine's own files")
     elif is_master and not facts.is_container and {"NTP=no", "NTPSynchronized=no"} <= facts.time_settings:
-        yield _finding(facts, "nothing keeps the clock right, and masters' clocks should agree")
+        yield _problem(facts, "nothing keeps the clock right, and masters' clocks should agree")
 
 
 def median_offset(offsets: Sequence[ClockOffset]) -> ClockOffset:
@@ -46,10 +46,10 @@ def median_offset(offsets: Sequence[ClockOffset]) -> ClockOffset:
     )
 
 
-def clock_skew_findings(
+def clock_skew_problems(
     facts: MachineFacts, reference: ClockOffset, reference_name: str, is_master: bool
-) -> Iterator[Finding]:
-    """Yields a finding if a machine's clock is certainly too far from a reference clock.
+) -> Iterator[Problem]:
+    """Yields a problem if a machine's clock is certainly too far from a reference clock.
 
     Both offsets are ranges, and only the gap between the ranges counts, so network delay raises no false
     alarm. `reference_name` names the reference clock in the message.
@@ -59,17 +59,21 @@ def clock_skew_findings(
     seconds = max(ahead, behind)
     if seconds > (_MASTER_SKEW_SECONDS_MAX if is_master else _OTHER_SKEW_SECONDS_MAX):
         direction = "ahead of" if ahead > 0 else "behind"
-        yield _finding(
+        yield _problem(
             facts, f"the clock is at least {human_duration(int(seconds))} {direction} {reference_name}"
         )
 
 
-def _finding(facts: MachineFacts, problem: str) -> Finding:
+def _problem(facts: MachineFacts, cause: str) -> Problem:
     """Returns a warning about a clock, with the remedy that suits the machine's NTP settings."""
     if facts.is_container:
-        return Finding(problem, "run an NTP client on the container's host", is_fatal=False)
+        return Problem("machine/clock", Severity.WARNING, cause, "run an NTP client on the container's host")
     if {"CanNTP=yes", "NTP=no"} <= facts.time_settings:
-        return Finding(problem, f"switch NTP on: `{_SET_NTP}`", is_fatal=False, fix=_SET_NTP)
+        return Problem("machine/clock", Severity.WARNING, cause, f"switch NTP on: `{_SET_NTP}`", fix=_SET_NTP)
     if "NTP=yes" in facts.time_settings:
-        return Finding(problem, "give its NTP client a server that it reaches", is_fatal=False)
-    return Finding(problem, "run an NTP client, such as chrony or systemd-timesyncd", is_fatal=False)
+        return Problem(
+            "machine/clock", Severity.WARNING, cause, "give its NTP client a server that it reaches"
+        )
+    return Problem(
+        "machine/clock", Severity.WARNING, cause, "run an NTP client, such as chrony or systemd-timesyncd"
+    )

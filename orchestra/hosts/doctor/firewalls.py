@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from orchestra.base.addresses import KUBELET_PORT
 from orchestra.hosts.doctor.purpose import WEB_PORTS, WIREGUARD_PORT, MachinePurpose, RolePort
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem, Severity
 
 # A table whose text contains one of these substrings is taken to be managed by the corresponding tool.
 _OWNER_BY_MARKER = {"ufw-before": "ufw", "firewalld": "firewalld", "DOCKER-USER": "Docker"}
@@ -96,12 +96,14 @@ def accept_pods_commands(firewall: FirewallChain) -> list[str]:
     return [f"nft 'insert rule {firewall.chain} {match} \"orch*\" accept'" for match in matches]
 
 
-def kubelet_port_findings(firewalls: Iterable[FirewallChain], port: RolePort) -> Iterator[Finding]:
-    """Yields a finding if a firewall keeps the cluster's scrapers from the kubelet's port of this node."""
+def kubelet_port_problems(firewalls: Iterable[FirewallChain], port: RolePort) -> Iterator[Problem]:
+    """Yields a problem if a firewall keeps the cluster's scrapers from the kubelet's port of this node."""
     closed = [each for each in firewalls if each.blocks(port.number)]
     if closed and port.number == KUBELET_PORT:
-        problem = f"{closed[0].owner} has no rule for {port}, so monitoring cannot scrape this node"
-        yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
+        cause = f"{closed[0].owner} has no rule for {port}, so monitoring cannot scrape this node"
+        yield Problem(
+            f"machine/firewall/{port.number}", Severity.WARNING, cause, open_port_remedy(closed, port)
+        )
 
 
 def open_port_remedy(firewalls: Iterable[FirewallChain], port: RolePort, host: str = "this host") -> str:

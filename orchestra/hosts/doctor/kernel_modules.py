@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem, Severity
 
 _EXTRA: Final = "linux-modules-extra-"
 # Maps a meta-package of the kernel to that of its extra modules. The rest of the name, such as -hwe-24.04 or
@@ -44,13 +44,13 @@ def _missing_meta_packages(facts: MachineFacts) -> list[str]:
     ]
 
 
-def extra_modules_finding(facts: MachineFacts, problem: str, *, kernel: str, otherwise: str) -> Finding:
-    """Returns a finding that installs Ubuntu's extra modules for `kernel`, and for all later kernels.
+def extra_modules_problem(facts: MachineFacts, cause: str, *, kernel: str, otherwise: str) -> Problem:
+    """Returns a problem that installs Ubuntu's extra modules for `kernel`, and for all later kernels.
 
     `otherwise` is the remedy on other distributions.
     """
     if "ubuntu" not in facts.distributions:
-        return Finding(problem, otherwise, is_fatal=False)
+        return Problem("machine/kernel-modules", Severity.WARNING, cause, otherwise)
     # Two commands, because the archive drops the packages of old kernels, and apt would then install nothing.
     steps = [
         f"apt-get install -y --no-install-recommends {shlex.join(packages)}"
@@ -59,25 +59,25 @@ def extra_modules_finding(facts: MachineFacts, problem: str, *, kernel: str, oth
     ]
     command = " && ".join(["apt-get update", *steps])
     fix = f"export DEBIAN_FRONTEND=noninteractive; {command}"
-    return Finding(problem, f"run `{command}`", is_fatal=False, fix=fix)
+    return Problem("machine/kernel-modules", Severity.WARNING, cause, f"run `{command}`", fix=fix)
 
 
-def next_kernel_findings(facts: MachineFacts, modules: Collection[str], user: str) -> Iterator[Finding]:
-    """Yields a finding if the next boot loses one of these modules. `user` names what needs them."""
+def next_kernel_problems(facts: MachineFacts, modules: Collection[str], user: str) -> Iterator[Problem]:
+    """Yields a problem if the next boot loses one of these modules. `user` names what needs them."""
     newest = _newest_kernel(facts)
     present = facts.kernel_modules.get(facts.kernel, frozenset()).intersection(modules)
     if lost := sorted(present - facts.kernel_modules.get(newest, frozenset())):
-        problem = (
+        cause = (
             f"the newest installed kernel, {newest}, lacks {', '.join(lost)}, "
             f"so {user} will stop working at the next boot"
         )
         otherwise = "install that kernel's remaining modules before you reboot, or keep booting this kernel"
-        yield extra_modules_finding(facts, problem, kernel=newest, otherwise=otherwise)
+        yield extra_modules_problem(facts, cause, kernel=newest, otherwise=otherwise)
 
 
-def kernel_update_findings(facts: MachineFacts, user: str) -> Iterator[Finding]:
-    """Yields a finding if Ubuntu's extra modules are installed only for the present kernels."""
+def kernel_update_problems(facts: MachineFacts, user: str) -> Iterator[Problem]:
+    """Yields a problem if Ubuntu's extra modules are installed only for the present kernels."""
     newest = _newest_kernel(facts)
     if f"{_EXTRA}{newest}" in facts.kernel_packages and _missing_meta_packages(facts):
-        problem = f"the next kernel update will come without the extra modules that {user} need"
-        yield extra_modules_finding(facts, problem, kernel=newest, otherwise="install their meta-package")
+        cause = f"the next kernel update will come without the extra modules that {user} need"
+        yield extra_modules_problem(facts, cause, kernel=newest, otherwise="install their meta-package")

@@ -21,7 +21,7 @@ from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
 from orchestra.hosts.services.layout import AGENT, ROLES, ServiceLayout
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem, Severity
 
 # Matches the command line `orchestra ROLE`, also when it is run as a Python script or module.
 _ROLE: Final = re.compile(r"(?:^|[/\0])orchestra(?:\.[\w.]+)?\0(master|agent)\0")
@@ -56,14 +56,14 @@ def local_facts(purpose: MachinePurpose) -> MachineFacts:
     return parse_facts(output, started_at, time.time())
 
 
-def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
+def rootless_problems(purpose: MachinePurpose) -> list[Problem]:
     """Returns what a rootless agent would lack if the current user ran it.
 
     It returns nothing for root, and nothing if Orchestra is installed as a service, which runs as root.
     """
     if not os.geteuid() or AGENT not in purpose.roles or os.path.isdir(ServiceLayout(AGENT).config.parent):
         return []
-    findings = []
+    problems = []
     # Each reason has the form "PROBLEM: REMEDY", or is empty. "ids" are the user's subordinate uids and gids.
     why_no_ids = rootless.why_no_ids()
     why_no_network = rootless.why_no_network()
@@ -75,14 +75,18 @@ def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
         (why_no_ids, "images cannot change their user"),
         (why_no_network if purpose.has_pod_network else "", "pods get no addresses of their own"),
     ):
-        problem, _, remedy = why.partition(": ")
+        cause, _, remedy = why.partition(": ")
         if why:
-            findings.append(Finding(f"{problem}, so without root {consequence}", remedy, is_fatal=False))
-    return findings
+            problems.append(
+                Problem(
+                    "machine/rootless", Severity.WARNING, f"{cause}, so without root {consequence}", remedy
+                )
+            )
+    return problems
 
 
-def namespace_findings(purpose: MachinePurpose, try_namespaces: Callable[[], str]) -> Iterator[Finding]:
-    """Yields a finding if an agent of the current user, or of the user of sudo, is denied namespaces.
+def namespace_problems(purpose: MachinePurpose, try_namespaces: Callable[[], str]) -> Iterator[Problem]:
+    """Yields a problem if an agent of the current user, or of the user of sudo, is denied namespaces.
 
     `try_namespaces` returns the error with which the current user fails to create them, or "".
     """
@@ -99,13 +103,13 @@ def namespace_findings(purpose: MachinePurpose, try_namespaces: Callable[[], str
     rules = namespace_rules.read_rules(uid)
     if error:
         denial = namespace_rules.explain_denial(namespace_rules.read_rules(os.geteuid()), error, program)
-        problem = f"{denial.cause}, so containers with an image do not start"
+        cause = f"{denial.cause}, so containers with an image do not start"
     elif os.geteuid() == 0 and is_user_relevant and namespace_rules.lacks_profile(rules):
         denial = namespace_rules.apparmor_denial(uid, program)
-        problem = f"{denial.cause}, so without root containers with an image do not start"
+        cause = f"{denial.cause}, so without root containers with an image do not start"
     else:
         return
-    yield Finding(problem, denial.remedy, is_fatal=False, fix=denial.fix)
+    yield Problem("machine/namespaces", Severity.WARNING, cause, denial.remedy, fix=denial.fix)
 
 
 def _runs_agent(uid: int) -> bool:
@@ -118,9 +122,9 @@ def _runs_agent(uid: int) -> bool:
     return False
 
 
-def apply_fix(finding: Finding) -> None:
-    """Runs a finding's fix on this machine. Raises: OrchestraError."""
-    _sh(finding.fix, seconds=600)
+def apply_fix(problem: Problem) -> None:
+    """Runs a problem's fix on this machine. Raises: OrchestraError."""
+    _sh(problem.fix, seconds=600)
 
 
 def _running_roles() -> dict[str, dict[str, str]]:
@@ -147,7 +151,7 @@ def _is_in_container(process: Path) -> bool:
         return False
 
 
-def local_purpose() -> tuple[MachinePurpose, list[Finding]]:
+def local_purpose() -> tuple[MachinePurpose, list[Problem]]:
     """Returns the roles that run or are configured on this machine, and the problems of their set-up."""
     running = _running_roles()
     found = []
@@ -162,13 +166,27 @@ def local_purpose() -> tuple[MachinePurpose, list[Finding]]:
             # The parser's message would quote the file, which may hold the secret for joining the cluster.
             settings = None
         if not isinstance(settings, dict):
-            problem = f"{path} is not a YAML mapping"
-            found.append(Finding(problem, "write it as lines of `FLAG: VALUE`", is_fatal=True))
+            cause = f"{path} is not a YAML mapping"
+            found.append(
+                Problem(
+                    f"machine/{role}/configuration",
+                    Severity.FATAL,
+                    cause,
+                    "write it as lines of `FLAG: VALUE`",
+                )
+            )
             settings = {}
         flags[role] = settings | running.get(role, {})
         if role not in running:
             remedy = f"see why with `orchestra service logs {role}`, then `orchestra service start {role}`"
-            found.append(Finding(f"the {role} is set up here but does not run", remedy, is_fatal=True))
+            found.append(
+                Problem(
+                    f"machine/{role}/stopped",
+                    Severity.FATAL,
+                    f"the {role} is set up here but does not run",
+                    remedy,
+                )
+            )
     # A port that one of `roles_holding_ports` needs is expected to be in use, so the checks report no
     # conflict for it. A stopped agent counts, because its VXLAN device still occupies a UDP port.
     roles_holding_ports = running.keys() | (flags.keys() & {AGENT})

@@ -9,13 +9,13 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.preflight import MachineCheck
 from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.remote import RemoteHost
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem
 
 
 class Survey(NamedTuple):
     """The result of a survey, apart from each host's `place`."""
 
-    findings: dict[RemoteHost, list[Finding]]
+    problems: dict[RemoteHost, list[Problem]]
     # Whether the cluster will certainly have a mesh.
     needs_mesh: bool = False
     # Whether it may have one. The masters have the last word on the sites, and are then asked.
@@ -58,5 +58,5 @@ class FleetFeatures(NamedTuple):
     programs: Sequence[Callable[[ProgramSupply], Awaitable[None]]] = ()
     # Without it, all hosts are taken to be at one site.
     mesh: Callable[[FleetOperation], Mesh] | None = None
-    mirror_findings: MachineCheck = lambda _facts, _purpose: ()
+    mirror_problems: MachineCheck = lambda _facts, _purpose: ()
     data_owner: DataOwner | None = None

@@ -23,8 +23,8 @@ from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.service_environment import keep_environment
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
-from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.nodes import CONTROL_PLANE_LABEL, CONTROL_PLANE_LABEL_ADDED, is_marked_as_master
+from orchestra.objects.problems.problem import Problem, abbreviate_names
 from orchestra.pb import core
 
 
@@ -41,8 +41,8 @@ class Launch:
     features: FleetFeatures
     # The backup from which a new cluster is restored, if there is one.
     restore: Restore | None = None
-    # Asks the user whether to run a finding's automatic fix. None means that nobody can be asked.
-    ask_to_fix: Callable[[Finding], Awaitable[bool]] | None = None
+    # Asks the user whether to run a problem's automatic fix. None means that nobody can be asked.
+    ask_to_fix: Callable[[Problem], Awaitable[bool]] | None = None
     # The flag that makes the command run all fixes, for messages.
     fix_flag: str = "--fix"
     # Whether to check the hosts for mirrored volumes, even if none of them has such a volume yet.
@@ -96,19 +96,19 @@ class Launch:
         First it runs the automatic fixes: all of them with `fix`, and otherwise those that the user agrees
         to. Returns whether it has run any.
         """
-        findings_by_host = await self._examine()
+        problems_by_host = await self._examine()
         to_fix = {
-            remote: [each for each in findings if each.fix and (fix or await self._user_agrees(each))]
-            for remote, findings in findings_by_host.items()
+            remote: [each for each in problems if each.fix and (fix or await self._user_agrees(each))]
+            for remote, problems in problems_by_host.items()
         }
         has_fixes = any(to_fix.values())
         if has_fixes:
             await self._apply_fixes(to_fix)
-            findings_by_host = await self._examine()
+            problems_by_host = await self._examine()
         # After a fix has run, the advice to run it would not help.
         advice = "" if fix or has_fixes else f" ({self.fix_flag} does that)"
         await self.fleet.run_on_each(
-            findings_by_host, lambda each: _report_findings(each, findings_by_host[each], advice)
+            problems_by_host, lambda each: _report_problems(each, problems_by_host[each], advice)
         )
         return has_fixes
 
@@ -121,10 +121,10 @@ class Launch:
     def _mesh(self) -> Mesh | None:
         return self.features.mesh(self.fleet) if self.features.mesh else None
 
-    async def _user_agrees(self, finding: Finding) -> bool:
-        return self.ask_to_fix is not None and await self.ask_to_fix(finding)
+    async def _user_agrees(self, problem: Problem) -> bool:
+        return self.ask_to_fix is not None and await self.ask_to_fix(problem)
 
-    async def _examine(self) -> dict[RemoteHost, list[Finding]]:
+    async def _examine(self) -> dict[RemoteHost, list[Problem]]:
         """Updates the firewalls that the fleet manages, and returns the problems of each working host."""
         remotes = self.fleet.working
         if self._mesh:
@@ -148,28 +148,28 @@ class Launch:
             examined = (each.examined for each in candidates)
             await firewalls.admit_hosts(self.fleet, dict(zip(remotes, examined, strict=True)))
         found = await preflight.examine_hosts(
-            candidates, self.features.mirror_findings, wants_mirrors=self.wants_mirrors
+            candidates, self.features.mirror_problems, wants_mirrors=self.wants_mirrors
         )
         return {
-            remote: [*self._survey.findings.get(remote, ()), *findings]
-            for remote, findings in zip(remotes, found, strict=True)
+            remote: [*self._survey.problems.get(remote, ()), *problems]
+            for remote, problems in zip(remotes, found, strict=True)
         }
 
-    async def _apply_fixes(self, findings_by_host: dict[RemoteHost, list[Finding]]) -> None:
-        """Runs the automatic fixes of the findings, and reboots the hosts on which a fix needs that."""
+    async def _apply_fixes(self, problems_by_host: dict[RemoteHost, list[Problem]]) -> None:
+        """Runs the automatic fixes of the problems, and reboots the hosts on which a fix needs that."""
         # Hosts that are already in the cluster reboot afterwards, one at a time.
         to_reboot = []
 
         async def fix_host(remote: RemoteHost) -> None:
-            fixed = [finding for finding in findings_by_host[remote] if await _run_fix(remote, finding)]
+            fixed = [problem for problem in problems_by_host[remote] if await _run_fix(remote, problem)]
             # The machine that runs this command is not rebooted. The next check tells the user to do that.
-            if any(finding.needs_reboot for finding in fixed) and not remote.host.is_local:
+            if any(problem.needs_reboot for problem in fixed) and not remote.host.is_local:
                 if remote.installed.roles:
                     to_reboot.append(remote)
                 else:
                     await remote.reboot()
 
-        await self.fleet.run_on_each(findings_by_host, fix_host)
+        await self.fleet.run_on_each(problems_by_host, fix_host)
         await self.changes.reboot(to_reboot)
         # Read `facts` and `installed` again, since the fixes have changed the hosts.
         await self.fleet.inspect()
@@ -401,31 +401,31 @@ class Launch:
         await self.fleet.run_on_each(self.fleet.remotes, partial(check_host, self.fleet.cluster))
 
 
-async def _run_fix(remote: RemoteHost, finding: Finding) -> bool:
-    """Runs the shell script `finding.fix` on a host, and returns whether it worked.
+async def _run_fix(remote: RemoteHost, problem: Problem) -> bool:
+    """Runs the shell script `problem.fix` on a host, and returns whether it worked.
 
     A failure is only a warning: the next check decides whether the host can do without the fix.
     """
-    remote.show_note(f"fixing: {finding.problem}")
+    remote.show_note(f"fixing: {problem.cause}")
     try:
-        await remote.shell.run(finding.fix, seconds=remote.timeout_seconds)
+        await remote.shell.run(problem.fix, seconds=remote.timeout_seconds)
     except CommandFailed as error:
         remote.show_note(f"warning: that failed: {error}")
         return False
     return True
 
 
-async def _report_findings(remote: RemoteHost, findings: Sequence[Finding], fix_advice: str) -> None:
+async def _report_problems(remote: RemoteHost, problems: Sequence[Problem], fix_advice: str) -> None:
     """Prints a host's warnings, and raises OrchestraError with the problems that prevent its launch.
 
-    `fix_advice` is appended to each finding that has an automatic fix.
+    `fix_advice` is appended to each problem that has an automatic fix.
     """
     faults = []
-    for finding in findings:
-        text = f"{finding}{fix_advice}" if finding.fix else str(finding)
+    for problem in problems:
+        text = f"{problem}{fix_advice}" if problem.fix else str(problem)
         # On a host that has already joined in all its roles, even a fatal problem, such as a full disk, is
         # only a warning.
-        if finding.is_fatal and _missing_roles(remote):
+        if problem.is_fatal and _missing_roles(remote):
             faults.append(text)
         else:
             remote.show_note(f"warning: {text}")

@@ -20,13 +20,13 @@ from orchestra.hosts.doctor import probe
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
     ProbePath,
-    between_hosts_findings,
-    blocked_port_findings,
+    between_hosts_problems,
+    blocked_port_problems,
     paths_to_probe,
-    public_port_findings,
+    public_port_problems,
 )
 from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
-from orchestra.hosts.doctor.host import MIB, host_findings, unwritable_disk_finding
+from orchestra.hosts.doctor.host import MIB, host_problems, unwritable_disk_problem
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
 from orchestra.hosts.fleet.bundles.platform import format_version
@@ -37,15 +37,15 @@ from orchestra.hosts.fleet.plans import Place
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
 from orchestra.hosts.services.layout import AGENT, INSTALL_DIR, MASTER
 from orchestra.locked import has_binary_builds
-from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.names import dns_subdomain
+from orchestra.objects.problems.problem import Problem, Severity, worst_first
 
 # The free disk space that installing Orchestra needs.
 _INSTALL_BYTES: Final = 350 * MIB
 # The oldest Python that runs the program `probe.py`.
 _PROBE_PYTHON_MIN: Final = (3, 6)
 
-MachineCheck = Callable[[MachineFacts, MachinePurpose], Iterable[Finding]]
+MachineCheck = Callable[[MachineFacts, MachinePurpose], Iterable[Problem]]
 
 
 @dataclass(frozen=True)
@@ -100,34 +100,37 @@ async def gather_facts(shell: RemoteShell, entry: InventoryHost) -> MachineFacts
 
 
 async def examine_hosts(
-    candidates: Sequence[CandidateHost], mirror_findings: MachineCheck, *, wants_mirrors: bool = False
-) -> list[list[Finding]]:
-    """Returns the findings of each candidate, the fatal ones first. It changes nothing on the hosts.
+    candidates: Sequence[CandidateHost], mirror_problems: MachineCheck, *, wants_mirrors: bool = False
+) -> list[list[Problem]]:
+    """Returns the problems of each candidate, the fatal ones first. It changes nothing on the hosts.
 
     What mirrored volumes need is checked with `wants_mirrors`, or if a host has such a volume.
     """
     hosts = [each.examined for each in candidates]
-    found = [[*installation_findings(host), *host_findings(host.facts, host.purpose)] for host in hosts]
+    found = [[*installation_problems(host), *host_problems(host.facts, host.purpose)] for host in hosts]
     if wants_mirrors or any(host.facts.has_mirrored_volumes for host in hosts):
-        for findings, host in zip(found, hosts, strict=True):
-            findings.extend(mirror_findings(host.facts, host.purpose))
-    blocked = await _PortTest(candidates, hosts).findings()
-    for index, finding in (*between_hosts_findings(hosts), *blocked, *public_port_findings(hosts)):
-        found[index].append(finding)
+        for problems, host in zip(found, hosts, strict=True):
+            problems.extend(mirror_problems(host.facts, host.purpose))
+    blocked = await _PortTest(candidates, hosts).problems()
+    for index, problem in (*between_hosts_problems(hosts), *blocked, *public_port_problems(hosts)):
+        found[index].append(problem)
     return [worst_first(each) for each in found]
 
 
-def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
+def installation_problems(host: ExaminedHost) -> Iterator[Problem]:
     """Yields the problems that keep Orchestra from being installed on a host."""
     if host.facts.lacks_nesting and AGENT in host.purpose.roles:
-        yield Finding(
+        yield Problem(
+            "machine/nesting",
+            Severity.WARNING,
             "this system container may not nest containers, so containers with an image do not start",
             NESTING_REMEDY,
-            is_fatal=False,
         )
     if dns_subdomain(host.name):
         remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
-        yield Finding(f'"{host.name}" cannot be the name of a node', remedy, is_fatal=True)
+        yield Problem(
+            "machine/name/invalid", Severity.FATAL, f'"{host.name}" cannot be the name of a node', remedy
+        )
     facts = host.facts
     if max(facts.python_version, facts.release_python_version) < OLDEST_PYTHON and not has_binary_builds(
         facts.user_arch, facts.libc, facts.libc_version
@@ -138,19 +141,22 @@ def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
             else "Python is missing"
         )
         libc = f"{facts.libc} {format_version(facts.libc_version)}" if facts.libc else "an unknown C library"
-        problem = f"{reason}, and none can be downloaded for {facts.user_arch} with {libc}"
-        yield Finding(
-            problem, f"install Python {format_version(OLDEST_PYTHON)} or newer on the host", is_fatal=True
+        cause = f"{reason}, and none can be downloaded for {facts.user_arch} with {libc}"
+        yield Problem(
+            "machine/python",
+            Severity.FATAL,
+            cause,
+            f"install Python {format_version(OLDEST_PYTHON)} or newer on the host",
         )
     disk = facts.disks.get(INSTALL_DIR)
     if disk is None or host.purpose.installed:
         # The disk is unknown, or Orchestra is already installed on this host.
         return
-    if finding := unwritable_disk_finding(disk, needed_bytes=_INSTALL_BYTES):
-        yield finding
+    if problem := unwritable_disk_problem(disk, needed_bytes=_INSTALL_BYTES):
+        yield problem
     if "noexec" in disk.options:
-        problem = f"no program can run from {INSTALL_DIR}"
-        yield Finding(problem, f"mount {disk.mount} without `noexec`", is_fatal=True)
+        cause = f"no program can run from {INSTALL_DIR}"
+        yield Problem("machine/disk/noexec", Severity.FATAL, cause, f"mount {disk.mount} without `noexec`")
 
 
 class _PortTest:
@@ -174,8 +180,8 @@ class _PortTest:
         # The hosts that could not be tested, each with the reason.
         self._untested: dict[int, str] = {}
 
-    async def findings(self) -> list[tuple[int, Finding]]:
-        """Runs the test. Returns its findings, each with the index of its host."""
+    async def problems(self) -> list[tuple[int, Problem]]:
+        """Runs the test. Returns its problems, each with the index of its host."""
         paths = paths_to_probe(self._hosts)
         try:
             await asyncio.gather(*map(self._listen, {path.target for path in paths}))
@@ -188,12 +194,22 @@ class _PortTest:
             await asyncio.gather(*(self._dial(index, outgoing) for index, outgoing in by_source.items()))
         finally:
             await asyncio.gather(*map(self._stop, list(self._listening)))
-        found = list(blocked_port_findings(self._hosts, filter(self._is_blocked, paths)))
+        found = list(blocked_port_problems(self._hosts, filter(self._is_blocked, paths)))
         for index, why in self._untested.items():
             purpose = self._hosts[index].purpose
             ports = f"{purpose.api_port}, {purpose.peer_port} and {VXLAN_PORT}"
             remedy = f"see that hosts reach each other at {ports}"
-            found.append((index, Finding(f"its firewall was not tried: {why}", remedy, is_fatal=False)))
+            found.append(
+                (
+                    index,
+                    Problem(
+                        "machine/firewall/untried",
+                        Severity.WARNING,
+                        f"its firewall was not tried: {why}",
+                        remedy,
+                    ),
+                )
+            )
         return found
 
     def _has_listener(self, path: ProbePath) -> bool:

@@ -27,8 +27,8 @@ from orchestra.hosts.fleet.plans import context_server, merge_hosts, target_and_
 from orchestra.hosts.fleet.recognizing import find_moved_hosts, with_installed_settings, with_ssh_target
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import MASTER
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.names import dns_subdomain
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.objects.syntax.documents import read_value
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError, Unauthorized
 from orchestra.base.versions import REPORTED_VERSION
-from orchestra.hosts.doctor.edge import web_port_findings
+from orchestra.hosts.doctor.edge import web_port_problems
 from orchestra.hosts.doctor.firewalls import masters_ports_advice
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet import removal, too_old
@@ -76,8 +76,8 @@ class Installer:
         has_fixed = await launch.check_machines(fix=self._request.fix)
         self._stop_if_failed()
         if not machine.host.agent.get("proxy-ports"):
-            for finding in web_port_findings(machine.facts):
-                machine.show_note(f"warning: {finding}")
+            for problem in web_port_problems(machine.facts):
+                machine.show_note(f"warning: {problem}")
         if was_installed:
             await self._repair_services(has_fixed=has_fixed)
         if self._join is not None:

@@ -18,8 +18,8 @@ from orchestra.hosts.fleet.features import FleetFeatures
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.problems.problem import abbreviate_names
 
 
 class Departure(NamedTuple):

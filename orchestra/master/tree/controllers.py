@@ -50,7 +50,6 @@ from orchestra.informers.change_detection import NO_PART
 from orchestra.informers.first_use import FirstUse
 from orchestra.objects.definition_status import is_migrating
 from orchestra.objects.devices import BY_RESOURCE_CLAIM, index_keys
-from orchestra.objects.findings.missing_data import of_claim
 from orchestra.objects.kinds import (
     CLUSTER_TRUST_BUNDLE,
     CONFIG_MAP,
@@ -70,6 +69,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.network.published_ports import publishes_ports
 from orchestra.objects.pods.trust_bundles import API_SERVER_SIGNER, mounts_api_server_bundle
+from orchestra.objects.problems.missing_data import of_claim
 from orchestra.objects.volumes import is_mirrored, node_of, snapshots
 from orchestra.objects.volumes.csi import is_csi
 from orchestra.objects.volumes.folder_records import RECORDS

@@ -263,6 +263,11 @@ sections:
         With `"false"`, the pod is never evicted by rebalancing, which spreads running pods over the nodes
         like Kubernetes' descheduler.
       see: how-to/maintenance.md#rebalance
+    orchestra.dev/follows-failure:
+      where: Job
+      by: the leader
+      means: The previous run of its CronJob has failed or was replaced, which `status` reports.
+      see: how-to/doctor.md#what-is-reported
     orchestra.dev/replace-interrupted-pods:
       where: Job
       by: you, or `orchestra compose`

@@ -4,13 +4,13 @@ import asyncio
 from dataclasses import replace
 from pathlib import Path
 
-from orchestra.features.drbd.hosts import mirror_findings
-from orchestra.hosts.doctor.host import host_findings
+from orchestra.features.drbd.hosts import mirror_problems
+from orchestra.hosts.doctor.host import host_problems
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet.inventory.files import parse_hosts
 from orchestra.hosts.fleet.preflight import CandidateHost, examine_hosts, gather_facts
 from orchestra.hosts.fleet.ssh.shell import SshPool
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs_pod_network
 
@@ -25,7 +25,7 @@ chmod +x /usr/local/bin/date"""
 
 async def examined(
     ssh: SshPool, machines: Machines, installed: frozenset[str] = frozenset(), **agent_flags: str
-) -> list[list[Finding]]:
+) -> list[list[Problem]]:
     """Without what a host shows alone: its disk and its kernel are those of the real machine."""
     shells = [ssh.shell(host) for host in parse_hosts(machines.names)]
     facts = await asyncio.gather(*(gather_facts(shell, shell.host) for shell in shells))
@@ -37,8 +37,8 @@ async def examined(
         for shell, own in zip(shells, facts, strict=True)
     ]
     return [
-        [each for each in found if each not in host_findings(own, MachinePurpose())]
-        for own, found in zip(facts, await examine_hosts(hosts, mirror_findings), strict=True)
+        [each for each in found if each not in host_problems(own, MachinePurpose())]
+        for own, found in zip(facts, await examine_hosts(hosts, mirror_problems), strict=True)
     ]
 
 
@@ -64,7 +64,7 @@ async def test_faults_between_hosts(tmp_path: Path) -> None:
             found = await examined(ssh, machines)
             # A host that is recognized after its shell was opened gets its flags only then.
             without_tunnel = await examined(ssh, machines, network="host")
-    assert [each for each in without_tunnel[1] if "4789" in each.problem] == []
+    assert [each for each in without_tunnel[1] if "4789" in each.cause] == []
     expected = [
         (
             0,
@@ -80,6 +80,6 @@ async def test_faults_between_hosts(tmp_path: Path) -> None:
         (2, "no program can run", "without `noexec`", True),
     ]
     for at, problem, remedy, is_fatal in expected:
-        matches = [(remedy in each.remedy, each.is_fatal) for each in found[at] if problem in each.problem]
+        matches = [(remedy in each.remedy, each.is_fatal) for each in found[at] if problem in each.cause]
         assert matches == [(True, is_fatal)], (problem, found)
     assert sum(map(len, found)) == len(expected), found

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.control.controllers.framework import long_leases
-from orchestra.features.diagnosis.model.cluster import node_findings
+from orchestra.features.diagnosis.model.nodes import node_problems
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from tests.seeds import seeds
@@ -258,7 +258,7 @@ def test_a_node_keeps_its_pods_while_its_agent_is_refused_as_too_old():
         stored = world.state.get(NODE, "", HOME)
         assert stored.status.nodeInfo == before.status.nodeInfo
         assert [taint.effect for taint in stored.spec.taints] == ["NoSchedule"]
-        assert "n1 is refused" in next(node_findings([stored])).problem
+        assert "n1 is refused" in next(node_problems([stored])).problem
         workloads.check_intact()
         await node.lose_power(silently=True)
         await world.until(has_moved(workloads, "web"), 600.0, 1.0)

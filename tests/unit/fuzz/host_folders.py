@@ -1,6 +1,6 @@
 """The fuzz target for the records of host folders, which tenants and nodes write."""
 
-from orchestra.objects.findings import missing_data
+from orchestra.objects.problems import missing_data
 from orchestra.objects.volumes import folder_records
 
 RECORDS = [

@@ -13,7 +13,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system import private_paths
 from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
 from orchestra.base.system.missing_files import create_if_missing
-from orchestra.objects.findings.missing_data import WAS_MOVED_IN_USE
+from orchestra.objects.problems.missing_data import WAS_MOVED_IN_USE
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.host_paths import IS_HALF_RESTORED, can_hold_data, is_within, normalized
 from orchestra.pb import core

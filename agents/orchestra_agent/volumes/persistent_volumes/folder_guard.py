@@ -16,8 +16,8 @@ from orchestra.aio.actor import Actor
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
-from orchestra.objects.findings import missing_data
 from orchestra.objects.pods.references import CONFIG_MAP
+from orchestra.objects.problems import missing_data
 from orchestra.objects.volumes import folder_records, folder_uses
 from orchestra.objects.volumes.folder_records import NAMES_MAX, RECORDS, Contents, FolderRecord
 from orchestra.objects.volumes.folder_uses import FolderUse

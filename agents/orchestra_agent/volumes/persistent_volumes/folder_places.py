@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.aio.waiting import in_daemon_thread
-from orchestra.objects.findings import missing_data
+from orchestra.objects.problems import missing_data
 from orchestra.objects.volumes import host_paths
 from orchestra.objects.volumes.host_paths import is_within, normalized
 from orchestra.pb import core

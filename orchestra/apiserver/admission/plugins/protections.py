@@ -25,8 +25,8 @@ class EnforceableProtections(Plugin[ApiObject]):
         # The writes of Orchestra's controllers have no manager. They only pass on what is stored already.
         if not request.write_options.manager:
             return
-        from orchestra.objects.findings.finding import abbreviate_names
         from orchestra.objects.generic.protections import gained_protections, ignoring_nodes
+        from orchestra.objects.problems.problem import abbreviate_names
 
         for each in gained_protections(request.obj, request.old):
             if names := ignoring_nodes(each, await self._older_nodes.read()):

@@ -28,8 +28,6 @@ from orchestra.informers import BY_NODE, Informer, latest
 from orchestra.informers.folder_caches import FolderCaches, change_records
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
-from orchestra.objects.findings import missing_data
-from orchestra.objects.findings.missing_data import DATA_MISSING, START_EMPTY, GoodBackups
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import (
     CRON_JOB,
@@ -43,6 +41,8 @@ from orchestra.objects.kinds import (
     Kind,
 )
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.problems import missing_data
+from orchestra.objects.problems.missing_data import DATA_MISSING, START_EMPTY, GoodBackups
 from orchestra.objects.volumes import folder_records, matching
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
@@ -163,10 +163,10 @@ class MissingDataReconciler:
             PERSISTENT_VOLUME_CLAIM, *key_of(claim), change, uid=claim.metadata.uid
         )
         await self._caches.claims.wait_revision(int(changed.metadata.resourceVersion))
-        if finding := missing_data.of_claim(changed):
-            self._recorder.record(changed, "Warning", "DataMissing", str(finding))
+        if problem := missing_data.of_claim(changed):
+            self._recorder.record(changed, "Warning", "DataMissing", str(problem))
             for pod in filter(is_active, self._caches.pods_using(matching.claim_key(claim))):
-                self._recorder.record(pod, "Warning", "DataMissing", str(finding))
+                self._recorder.record(pod, "Warning", "DataMissing", str(problem))
 
     async def _start_empty(
         self,

@@ -16,10 +16,10 @@ from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.features.volume_copies.copy_streams import run_commands, stream_command
 from orchestra.informers.folder_caches import change_records
-from orchestra.objects.findings.deleted_claims import why_pods_must_stay
-from orchestra.objects.findings.missing_data import in_use_remedy, restore_command, start_empty_advice
 from orchestra.objects.kinds import CONFIG_MAP, JOB, NODE, POD, name_of
 from orchestra.objects.pods.static_pods import MIRROR
+from orchestra.objects.problems.deleted_claims import why_pods_must_stay
+from orchestra.objects.problems.missing_data import in_use_remedy, restore_command, start_empty_advice
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.backups import IS_MISSING, LACKS_DATA, NEVER_MOUNTED, destination_files
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord

@@ -21,8 +21,8 @@ from orchestra.features.registry.api.service import RegistryService
 from orchestra.features.volume_copies.copy_streams import current_node, run_commands, stream_command
 from orchestra.images.records import BACKUP_ITEM_PREFIX, PREFIX, record_of
 from orchestra.objects import volumes
-from orchestra.objects.findings import missing_data
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, ApiObject
+from orchestra.objects.problems import missing_data
 from orchestra.objects.volumes.copies import COPY_FOLDER, Copy, read_copies
 from orchestra.pb import PARSE_ERRORS, storage
 from orchestra.pb import backups_v1_pb2 as pb
@@ -237,7 +237,7 @@ class BackupsService(LeaderService["AgentHub"]):
         missing = missing_data.of_claim(claim) if claim and volumes.are_bound(claim, volume) else None
         if missing is not None:
             # Such a copy would take the place of the last good one.
-            raise BadRequest(f"{missing.problem}. See `orchestra status`")
+            raise BadRequest(f"{missing.cause}. See `orchestra status`")
         settings = volume_settings(volume, claim)
         command = CopyCommand(
             verb=verb, excludes=entries_of(settings, EXCLUDE), max_pause_seconds=max_pause_seconds(settings)

@@ -24,9 +24,9 @@ from orchestra.features.backups.control.settings import BackupSettings
 from orchestra.features.backups.model.inventory import INVENTORY_KINDS, data_sources
 from orchestra.features.compose.project_files import projects_without_files
 from orchestra.informers import Informers
-from orchestra.objects.findings.finding import abbreviate_names
-from orchestra.objects.findings.missing_data import GoodBackup
 from orchestra.objects.kinds import POD, SECRET
+from orchestra.objects.problems.missing_data import GoodBackup
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.objects.volumes.backups import DataSource
 from orchestra.pb import ledger_v1_pb2 as pb
 from orchestra.security.access.keyring.master_keys import MasterKeys

@@ -17,7 +17,7 @@ from orchestra.features.backups.control.ledger import entries, mounts
 from orchestra.features.backups.control.ledger.retention import COPIES_MAX
 from orchestra.features.backups.control.restic.layout import KEYS_ITEM, VolumeInBackup, volumes_in
 from orchestra.images.records import BACKUP_ITEM_PREFIX
-from orchestra.objects.findings.finding import abbreviate_names
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.pb.ledger_v1_pb2 import Copy, Destination, Ledger, StoredBackup
 from orchestra.store.persistence.backup_archive import DataArchive

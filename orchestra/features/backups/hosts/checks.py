@@ -1,4 +1,4 @@
-"""The checks of scheduled backups, and of a machine that needs restic for them."""
+"""The check of a machine that needs restic for backups."""
 
 from collections.abc import Iterator
 
@@ -6,24 +6,17 @@ from orchestra.base.system.host_programs import RESTIC_VERSION
 from orchestra.features.backups.restic.locating import INSTALL_ADVICE
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.finding import Finding
-from orchestra.pb.ledger_v1_pb2 import Problem
+from orchestra.objects.problems.problem import Problem, Severity
 
 
-def finding_of(problem: Problem) -> Finding:
-    """Converts a problem that the leader reports."""
-    text, remedy = (each[:1].lower() + each[1:].removesuffix(".") for each in (problem.text, problem.remedy))
-    return Finding(text, remedy, is_fatal=False)
-
-
-def restic_findings(
+def restic_problems(
     purpose: MachinePurpose,
     *,
     has_restic: bool,
     is_used_on_nodes: bool,
     is_used_on_masters: bool = False,
-) -> Iterator[Finding]:
-    """Yields a finding if backups need restic on this machine, and it has none.
+) -> Iterator[Problem]:
+    """Yields a problem if backups need restic on this machine, and it has none.
 
     `is_used_on_nodes` means that the cluster's backups run restic on the nodes, and `is_used_on_masters`
     that they do on each leader, whatever its flags are.
@@ -36,6 +29,9 @@ def restic_findings(
         consequence = "backups lack the volumes of this node"
     else:
         return
-    yield Finding(
-        f"restic {RESTIC_VERSION} is not installed, so {consequence}", INSTALL_ADVICE, is_fatal=False
+    yield Problem(
+        "machine/restic",
+        Severity.WARNING,
+        f"restic {RESTIC_VERSION} is not installed, so {consequence}",
+        INSTALL_ADVICE,
     )

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
     from orchestra.features.chaos.api.holders import Holders
     from orchestra.features.chaos.api.probes import ProbeCalls
-    from orchestra.objects.findings.finding import Finding
+    from orchestra.objects.problems.problem import Problem
 
 FAULTS: Final = pb.DESCRIPTOR.services_by_name["Faults"]
 FAULT_HOLDERS: Final = holders_pb.DESCRIPTOR.services_by_name["FaultHolders"]
@@ -87,9 +87,9 @@ class FaultsService(LeaderService["AgentHub"]):
     async def List(self, request: pb.ListRequest, context: Context) -> pb.ListResponse:
         return pb.ListResponse(faults=await (await self._holders()).all_faults())
 
-    async def findings(self) -> "Sequence[Finding]":
+    async def problems(self) -> "Sequence[Problem]":
         """Returns the active faults, for the overview."""
-        return await (await self._holders()).findings()
+        return await (await self._holders()).problems()
 
     async def Execute(self, request: holders_pb.Command, context: Context) -> bytes:
         return await self.execute_here(request.SerializeToString())

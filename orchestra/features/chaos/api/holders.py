@@ -14,7 +14,7 @@ from orchestra.base.errors import DeadlineExceeded, Forbidden, Unavailable
 from orchestra.features.chaos.control import records
 from orchestra.features.chaos.control.stored import FaultStore
 from orchestra.features.chaos.model.specs import describe
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem
 from orchestra.objects.times import format_seconds
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra.pb.faults_v1_pb2 import Fault, InjectRequest
@@ -107,8 +107,8 @@ class Holders:
         known = await self.store.read()
         return [records.view(each, self.store.now_ms()) for each in known.records]
 
-    async def findings(self) -> list[Finding]:
-        return list(records.findings(await self.store.read(is_local=True), self.store.now_ms()))
+    async def problems(self) -> list[Problem]:
+        return list(records.problems(await self.store.read(is_local=True), self.store.now_ms()))
 
     async def get(self, fault_id: str) -> Fault:
         store = self.store

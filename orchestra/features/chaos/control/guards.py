@@ -11,7 +11,7 @@ from orchestra.base.errors import PreconditionFailed
 from orchestra.features.chaos.control.model import Cluster, master_party, node_party
 from orchestra.features.chaos.model.specs import describe
 from orchestra.objects import volumes
-from orchestra.objects.findings.finding import abbreviate_names
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.objects.volumes.copies import COPY_SECONDS, FAILOVER_SECONDS, REPLICATED_PARAMETERS, seconds_of
 from orchestra.objects.volumes.drbd_readiness import claim_text, mirrored_volumes, volumes_at_risk
 from orchestra.objects.volumes.failover_readiness import AGEING, REPLICA_STATE

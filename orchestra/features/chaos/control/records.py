@@ -6,7 +6,7 @@ from typing import Final
 from orchestra.base.errors import NotFound, PreconditionFailed
 from orchestra.features.chaos.control.model import party_text
 from orchestra.features.chaos.model.specs import describe
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem, Severity
 from orchestra.objects.times import format_seconds
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra.pb.faults_v1_pb2 import Fault
@@ -112,14 +112,15 @@ def apply_report(record: pb.Record, report: pb.HolderReport, now_ms: int) -> Non
     record.stage = report.stage
 
 
-def findings(records: pb.Records, now_ms: int) -> Iterator[Finding]:
+def problems(records: pb.Records, now_ms: int) -> Iterator[Problem]:
     for record in active_records(records, now_ms):
         fault = record.fault
-        yield Finding(
+        yield Problem(
+            f"fault/{fault.id}",
+            Severity.WARNING,
             f"user {fault.user} has injected a {describe(fault.spec)}, "
             f"until {format_seconds(fault.deadline_ms // 1000)}",
             f"to end it now, run `orchestra chaos undo {fault.id}`",
-            is_fatal=False,
-            id=f"fault/{fault.id}",
+            since=fault.started_ms // 1000,
             is_quiet=True,
         )

@@ -12,7 +12,6 @@ from typing import Final, NamedTuple
 from orchestra.features.compose.commands.projects import Workload, services_of
 from orchestra.features.compose.commands.workloads import is_current, is_finished, is_unobserved, wanted_pods
 from orchestra.features.compose.containers import ServiceContainer, list_containers
-from orchestra.objects.findings.missing_data import BACKUP_UNKNOWN, WAITS
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.network import published_ports
 from orchestra.objects.pods import readiness, start_order
@@ -22,6 +21,7 @@ from orchestra.objects.pods.lifecycle.requests import listed_containers
 from orchestra.objects.pods.phases import FINISHED, RESTARTED_REASON, START_QUEUED, STOPPED_REASON
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.start_order import SERVICE_LABEL
+from orchestra.objects.problems.missing_data import BACKUP_UNKNOWN, WAITS
 from orchestra.pb import apps, batch, core
 
 # The patience for each kind of state, in seconds.

@@ -16,13 +16,13 @@ from orchestra.features.compose.commands.control.watching import pods_when
 from orchestra.features.compose.commands.projects import DeployedProject, Workload
 from orchestra.features.compose.conversion.stopping import resume_patch
 from orchestra.features.compose.requests import JOB_LABELS
-from orchestra.objects.findings import deleted_claims
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, ApiObject, kind_of
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.phases import FINISHED, STOPPED_CONTAINERS
 from orchestra.objects.pods.start_order import SERVICE_LABEL
+from orchestra.objects.problems import deleted_claims
 from orchestra.objects.workloads import jobs
 from orchestra.pb import apps, batch, core
 
@@ -90,7 +90,7 @@ async def check_keeps_data(deployed: DeployedProject, objects: Sequence[ApiObjec
                     continue
                 if not deleted_claims.is_doomed(claim, volume):
                     continue
-            raise OrchestraError(str(deleted_claims.finding_of(claim, pod)))
+            raise OrchestraError(str(deleted_claims.problem_of(claim, pod)))
 
 
 async def resume(deployed: DeployedProject, workload: Workload, *, keeps_replicas: bool = False) -> None:

@@ -31,8 +31,8 @@ from orchestra.features.compose.conversion.files import CannotCopy, looks_secret
 from orchestra.features.compose.conversion.groups import Group, Member
 from orchestra.features.compose.conversion.locations import DataLocation, Locations
 from orchestra.features.compose.project import KeyPath, Project
-from orchestra.objects.findings.missing_data import start_empty_advice
 from orchestra.objects.pods.placement import selects_node
+from orchestra.objects.problems.missing_data import start_empty_advice
 from orchestra.objects.volumes.folder_records import PLACEHOLDER
 
 _ON_EVERY_MACHINE: Final = re.compile(

@@ -24,9 +24,9 @@ from orchestra.features.compose.project import KeyPath, Project
 from orchestra.features.compose.project_files import FILES_LABEL
 from orchestra.objects import kinds, names, volumes
 from orchestra.objects.copying import copy_field
-from orchestra.objects.findings.deleted_claims import undelete_command
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.start_order import NAMESPACE_LABEL
+from orchestra.objects.problems.deleted_claims import undelete_command
 from orchestra.objects.quantity import quantity_of_bytes
 from orchestra.objects.volumes import INHERITED, LINK_PREFIX
 from orchestra.objects.workloads.replica_claims import IDENTITY, LEFT_BY_DOWN

@@ -16,9 +16,9 @@ from orchestra.features.compose.conversion.groups import Group, Member
 from orchestra.features.compose.conversion.locations import Locations, Pin
 from orchestra.features.compose.project import KeyPath
 from orchestra.objects import kinds, names, volumes
-from orchestra.objects.findings.missing_data import restore_command, start_empty_advice
 from orchestra.objects.pods.network import HOST_NETWORK_LABEL
 from orchestra.objects.pods.placement import selects_node
+from orchestra.objects.problems.missing_data import restore_command, start_empty_advice
 from orchestra.pb import core
 
 _HOSTNAME: Final = "kubernetes.io/hostname"

@@ -35,10 +35,13 @@ _RETRY_SECONDS: Final = 1.0
 
 
 async def check_extensions(objects: ObjectStore) -> api.CheckExtensionsResponse:
-    await import_in_thread("orchestra.features.diagnosis.api.extension_checks")
-    from orchestra.features.diagnosis.api.extension_checks import ExtensionChecks
+    await import_in_thread("orchestra.features.diagnosis.control.checks.extensions")
+    from orchestra.features.diagnosis.control.checks.extensions import ExtensionChecks
 
-    return api.CheckExtensionsResponse(faults=await ExtensionChecks(objects).faults())
+    response = api.CheckExtensionsResponse()
+    for each in await ExtensionChecks(objects).problems():
+        response.faults.add(problem=each.cause, remedy=each.remedy, fatal=each.is_fatal)
+    return response
 
 
 class Insight(LeaderService["InsightLeader"]):

@@ -17,10 +17,10 @@ from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
 from orchestra.features.diagnosis.model import notifications as settings
 from orchestra.features.diagnosis.model.notifications import NAMESPACE, SECRET_PREFIX, Mute
-from orchestra.objects.findings.finding import NOTIFICATION_SECRET_TYPE
 from orchestra.objects.kinds import CONFIG_MAP, SECRET
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.printers.ages import human_duration
+from orchestra.objects.problems.problem import NOTIFICATION_SECRET_TYPE
 from orchestra.pb import core, meta
 from orchestra.pb import insight_v1_pb2 as pb
 

@@ -6,20 +6,18 @@ needs attention, and BUSY means that something is starting, or for a problem tha
 
 import re
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.addresses import host_port
 from orchestra.cli.printing.tabs import align, printable
+from orchestra.features.diagnosis.commands.problems import STATIC_PODS, name_of, problem_data, ref_data
 from orchestra.pb import insight_v1_pb2 as pb
 
 # These limits keep the answer on one screen.
 NODES_MAX: Final = 6
 APPLICATIONS_MAX: Final = 15
-_PROBLEMS_MAX: Final = 6
 _ADDRESSES_MAX: Final = 2
-# The overview reports the static pods of one name, such as the proxy for Ingresses, as one application.
-_STATIC_PODS: Final = "StaticPods"
 
 
 class Verdict(NamedTuple):
@@ -33,7 +31,7 @@ class Verdict(NamedTuple):
 def verdict_of(overview: pb.OverviewUpdate) -> Verdict:
     """Decides whether a cluster that answers is healthy."""
     summary = overview.summary
-    if any(problem.state == pb.BAD for problem in summary.problems):
+    if summary.applications.get("BAD") or any(problem.state == pb.BAD for problem in summary.problems):
         return Verdict(False, "running, with problems")
     if "pods" in summary.hidden:
         return Verdict(False, "running; your role does not allow checking its applications")
@@ -58,16 +56,7 @@ def overview_as_data(overview: pb.OverviewUpdate) -> dict[str, object]:
         ],
         "nodes": [_card_as_data(card) for card in _cards(overview, overview.nodes)],
         "applications": [_card_as_data(card) for card in _cards(overview, overview.applications)],
-        "problems": [
-            {
-                "id": each.id,
-                "severity": "problem" if each.state == pb.BAD else "warning",
-                **_ref_as_data(each.subject),
-                "text": each.text,
-                "remedy": each.remedy,
-            }
-            for each in summary.problems
-        ],
+        "problems": list(map(problem_data, summary.problems)),
         "omitted": {
             "nodes": overview.nodes.total - len(overview.nodes.keys),
             "applications": overview.applications.total - len(overview.applications.keys),
@@ -77,13 +66,9 @@ def overview_as_data(overview: pb.OverviewUpdate) -> dict[str, object]:
     }
 
 
-def _ref_as_data(ref: pb.Ref) -> dict[str, str]:
-    return {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
-
-
 def _card_as_data(card: pb.Card) -> dict[str, object]:
     return {
-        **_ref_as_data(card.ref),
+        **ref_data(card.ref),
         "state": pb.State.Name(card.state).lower(),
         "status": card.status,
         "addresses": [*card.gateway_urls, *card.addresses],
@@ -134,7 +119,7 @@ def own_applications(overview: pb.OverviewUpdate) -> list[pb.Card]:
     return [
         card
         for card in _cards(overview, overview.applications)
-        if card.state != pb.WELL or (card.ref.kind, card.ref.namespace) != (_STATIC_PODS, "kube-system")
+        if card.state != pb.WELL or (card.ref.kind, card.ref.namespace) != (STATIC_PODS, "kube-system")
     ]
 
 
@@ -148,7 +133,7 @@ def application_lines(overview: pb.OverviewUpdate) -> list[str]:
     rows = ["NAMESPACE\tAPPLICATION\tSTATUS\tADDRESS"]
     for card in cards:
         addresses = "  ".join(_addresses(card, node_address)[:_ADDRESSES_MAX])
-        rows.append(f"{card.ref.namespace}\t{_name(card.ref)}\t{card.status}\t{addresses}")
+        rows.append(f"{card.ref.namespace}\t{name_of(card.ref)}\t{card.status}\t{addresses}")
     lines = [line.rstrip() for line in printable(align("\n".join(rows), padding=3)).split("\n")]
     if more := overview.applications.total - len(overview.applications.keys):
         lines.append(f"... and {more} more: orchestra get all -A")
@@ -171,27 +156,8 @@ def _addresses(card: pb.Card, node_address: str) -> list[str]:
     return outside or [f"{address} (inside the cluster)" for address in inside[:1]]
 
 
-def _name(ref: pb.Ref) -> str:
-    return ref.name if ref.kind == _STATIC_PODS else f"{ref.kind.lower()}/{ref.name}"
-
-
-def problem_lines(problems: Sequence[pb.Problem], flags: Sequence[str]) -> Iterator[str]:
-    """Yields the problems and warnings, each with its remedy. `flags` are added to suggested commands."""
-    for problem in problems[:_PROBLEMS_MAX]:
-        subject = problem.subject
-        where = f" in {subject.namespace}" if subject.namespace else ""
-        about = f"{_name(subject)}{where}: " if subject.name else ""
-        yield printable(f"{'Problem' if problem.state == pb.BAD else 'Warning'}: {about}{problem.text}")
-        if problem.remedy:
-            yield printable(f"  {problem.remedy}")
-        elif subject.name:
-            yield f"  {why_command(subject, flags)}"
-    if len(problems) > _PROBLEMS_MAX:
-        yield f"... and more: {shlex.join(['orchestra', 'doctor', *flags])}"
-
-
 def why_command(subject: pb.Ref, flags: Sequence[str]) -> str:
     """Returns the command that explains the state of an object."""
-    words = ["get", "pods"] if subject.kind == _STATIC_PODS else ["why", _name(subject)]
+    words = ["get", "pods"] if subject.kind == STATIC_PODS else ["why", name_of(subject)]
     namespace = ["-n", subject.namespace] if subject.namespace else []
     return shlex.join(["orchestra", *words, *namespace, *flags])

@@ -35,6 +35,7 @@ from orchestra.cli.session import Session
 from orchestra.client.contexts import load_config
 from orchestra.features.backups.commands.print_report import headline, note_lines, summary_data
 from orchestra.features.diagnosis.commands import print_status as printing
+from orchestra.features.diagnosis.commands.problems import ITEMS_MAX, own_overview, problem_lines
 from orchestra.hosts.local.records import ClusterRecord
 from orchestra.hosts.services.layout import MASTER
 from orchestra.pb import insight_v1_pb2 as pb
@@ -49,8 +50,6 @@ _OVERVIEW_SECONDS: Final = 20.0
 # How long to wait for what only adds to the answer.
 _DETAIL_SECONDS: Final = 10.0
 _RETRY_SECONDS: Final = 0.5
-# The longest lists that the leader returns.
-_ITEMS_MAX: Final = 200
 
 
 async def _status(session: Session) -> int:
@@ -88,7 +87,7 @@ async def _status(session: Session) -> int:
         *printing.member_lines(overview),
         *([f"Backups:\t{headline(backups, now)}"] if backups.destination else []),
     )
-    problems = list(printing.problem_lines(overview.summary.problems, session.cluster_flags))
+    problems = list(problem_lines(overview.summary.problems, session))
     next_steps = _next_steps(session, overview, record)
     _print(
         session,
@@ -173,9 +172,7 @@ async def _fetch_backups(session: Session) -> Report | None:
 
 
 async def _fetch_overview(session: Session) -> pb.OverviewUpdate:
-    """Returns the overview of all namespaces, unless -n names one or the user may see only their own."""
-    settings = session.settings
-    limit = _ITEMS_MAX if session.options.output else 0
+    limit = ITEMS_MAX if session.options.output else 0
     fetch = partial(
         session.client.overview,
         problems=limit,
@@ -183,11 +180,7 @@ async def _fetch_overview(session: Session) -> pb.OverviewUpdate:
         applications=limit or printing.APPLICATIONS_MAX,
         timeout=session.options.request_timeout or _OVERVIEW_SECONDS,
     )
-    if not settings.is_namespace_explicit:
-        overview = await fetch("")
-        if "pods" not in overview.summary.hidden:
-            return overview
-    return await fetch(settings.namespace)
+    return await own_overview(session, fetch)
 
 
 def _describe_cluster(session: Session, local: LocalClusters, record: ClusterRecord | None) -> str:

@@ -52,11 +52,11 @@ from orchestra.features.diagnosis.commands.explanations.printing import (
     answer_text,
     summary_sentence,
 )
-from orchestra.features.diagnosis.commands.explanations.problems import other_problem_lines
+from orchestra.features.diagnosis.commands.problems import ITEMS_MAX, problem_data, problem_lines
 from orchestra.features.diagnosis.control.placement.admission import is_denied, validate_locally
 from orchestra.features.diagnosis.control.placement.cluster_reader import ClusterReader
 from orchestra.features.diagnosis.control.placement.query import SchedulingResult, explain_scheduling
-from orchestra.features.diagnosis.model.checks import Checks
+from orchestra.features.diagnosis.model.guard import CheckGuard
 from orchestra.objects.kinds import (
     CRON_JOB,
     JOB,
@@ -72,10 +72,10 @@ from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import batch
 from orchestra.pb.insight_v1_pb2 import BAD
 
-# The exit code if a pod gets no node, or another subject is unhealthy. The exit code 1 is for an error or an
-# unknown result, and 2 is for a usage error.
+# The exit code 1 is for an error or an unknown result, and 2 is for a usage error.
 _EXIT_UNHEALTHY: Final = 3
 _SUBJECTS_MAX: Final = 100
+_SUMMARY_SECONDS: Final = 5.0
 # Matches the start of a host name, an address or a URL. The names of some pods and resource types match too.
 _LIKE_A_HOST: Final = re.compile(r"[^/]*[.:]|localhost(/|$)")
 
@@ -217,16 +217,16 @@ class _SubjectAnswer(NamedTuple):
     placement: SchedulingResult | None = None
     # Whether the user has named just an application, and so asks about its health and not about scheduling.
     is_application: bool = False
+    is_manifest: bool = False
 
     @property
     def is_good(self) -> bool | None:
-        """Whether the subject is healthy, or None if that is unknown. It decides the exit code.
-
-        For a pod, or a workload that is named with its type, all that counts is whether its pods get nodes.
-        """
-        if self.placement is None or (self.is_application and self.diagnosis.steps):
+        """Whether the subject is healthy, or None if that is unknown. It decides the exit code."""
+        if self.diagnosis.steps:
             return not self.diagnosis.is_unhealthy
-        return self.placement.fits
+        fits = None if self.placement is None else self.placement.fits
+        # An object that runs is not known to be healthy just because it has its nodes.
+        return fits if self.is_manifest or not fits else None
 
     def shows_placement(self, session: Session) -> bool:
         """Whether the text says anything about scheduling."""
@@ -247,7 +247,7 @@ class _SubjectAnswer(NamedTuple):
         if self.placement is None or not self.shows_placement(session):
             return chain
         placement = answer_text(self.placement, implicit_namespace(session), session.options.node)
-        if not self.diagnosis.is_unhealthy:
+        if not self.diagnosis.has_remarks:
             return placement
         if self.placement.fits and not session.options.node:
             return f"{summary_sentence(self.placement)}\n\n{chain}"
@@ -268,7 +268,11 @@ class _SubjectAnswer(NamedTuple):
         data: dict[str, object] = dict(zip(("kind", "namespace", "name"), self.subject, strict=True))
         if self.placement is not None:
             data = answer_data(self.placement, implicit_namespace(session))
-        return {**data, "diagnosis": data_of_steps(self.diagnosis, session.cluster_flags)}
+        return {
+            **data,
+            "diagnosis": data_of_steps(self.diagnosis, session.cluster_flags),
+            "problems": list(map(problem_data, self.diagnosis.problems)),
+        }
 
 
 def _subject_of(obj: ApiObject) -> tuple[str, str, str]:
@@ -295,7 +299,9 @@ async def _diagnose(session: Session, obj: ApiObject, cluster: ClusterReader) ->
 async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], ClusterReader]:
     if filenames(session):
         results, cluster = await _simulate_manifests(session)
-        return [_SubjectAnswer(_subject_of(each.asked), Diagnosis(), each) for each in results], cluster
+        return [
+            _SubjectAnswer(_subject_of(each.asked), Diagnosis(), each, is_manifest=True) for each in results
+        ], cluster
     named = await _resolve_arguments(session)
     cluster = ClusterReader(session)
     if isinstance(named, str):
@@ -308,7 +314,7 @@ async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], ClusterRe
         raise UsageError(f"why explains at most {_SUBJECTS_MAX} objects at once")
     workloads = list(filter(_makes_pods, named))
     results = []
-    checks = Checks(passes=(OrchestraError,), quotes_errors=True)
+    checks = CheckGuard(passes=(OrchestraError,), quotes_errors=True)
     with checks.guard("the scheduling"):
         results = await _simulate_scheduling(session, cluster, workloads, files={}) if workloads else []
     placements = {id(each.asked): each for each in results}
@@ -324,6 +330,16 @@ async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], ClusterRe
         for obj, found in pairs
     ]
     return answers, cluster
+
+
+async def _cluster_problem_lines(session: Session, namespace: str) -> list[str]:
+    """Returns the problems that no chain of causes leads to, such as a failed backup."""
+    try:
+        summary = await session.client.summary(namespace, problems=ITEMS_MAX, timeout=_SUMMARY_SECONDS)
+    except ApiError as error:
+        return [f"The cluster's other problems were not checked: {error.message}"]
+    problems = [each for each in summary.problems if not each.subject.namespace and not each.is_quiet]
+    return ["", "The cluster also reports:", *problem_lines(problems, session)] if problems else []
 
 
 async def _why(session: Session) -> int:
@@ -344,7 +360,7 @@ async def _why(session: Session) -> int:
         kind, namespace, _ = items[0].subject
         has_wide_subject = items[0].is_application or kind in (NODE.kind, PERSISTENT_VOLUME_CLAIM.kind)
         if has_wide_subject and all(item.is_good for item in items):
-            session.warn_all(await other_problem_lines(session, namespace))
+            session.warn_all(await _cluster_problem_lines(session, namespace))
     verdicts = {item.is_good for item in items}
     if False in verdicts:
         return _EXIT_UNHEALTHY
@@ -357,8 +373,8 @@ COMMANDS = (
         "Explain why an application or a website is down, from the host name through the Service and its "
         "port to the container's last log lines. For pods, workloads, and manifests that are not applied "
         "yet, also explain node by node where the scheduler puts them, and find the smallest change that "
-        "lets them run. It changes nothing. For a pod, a manifest or a workload with its TYPE, the exit code "
-        "is 3 only if a pod gets no node. Otherwise it is 3 if the subject is unhealthy.",
+        "lets them run. It changes nothing. The exit code is 3 if the subject has a problem or is not "
+        "ready, or if a pod of a manifest would get no node.",
         "(NAME | HOST | URL | TYPE/NAME | TYPE NAME | -f FILE) [options]",
         (
             FILENAME,

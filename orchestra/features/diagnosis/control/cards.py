@@ -49,7 +49,7 @@ def card_of(index: ClusterIndex, name: ObjectName, entry: IndexEntry, fill: Card
             status=entry.health.status,
             pod_count=len(entry.pods),
         )
-        if failure := index.checks.attempt("a card", lambda: fill(index, name, entry, card), str):
+        if failure := index.guard.attempt("a card", lambda: fill(index, name, entry, card), str):
             card.status += f" (the check of its details {failure})"
     return entry.card
 

@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
+from itertools import takewhile
 from typing import Any, Final, NamedTuple, TypeVar
 
 from orchestra.aio.time_slicing import yield_if_due
@@ -21,7 +22,7 @@ from orchestra.base.clock import Clock
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.addresses import Addresses, GatewayUrlLookup, no_urls
 from orchestra.features.diagnosis.control.health import Health
-from orchestra.features.diagnosis.model.checks import Checks
+from orchestra.features.diagnosis.model.guard import CheckGuard
 from orchestra.informers import BY_CONTROLLER, Informers, Key
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
@@ -36,8 +37,6 @@ from orchestra.pb import insight_v1_pb2 as pb
 K = TypeVar("K")
 
 _SYSTEM_NAMESPACE: Final = "kube-system"
-# Ends the status of an application whose only fault is that of a Service or a route.
-UNREACHABLE: Final = ", but requests fail"
 
 
 class PodRow(NamedTuple):
@@ -56,7 +55,7 @@ class PodRow(NamedTuple):
 class IndexEntry:
     """A node or an application with its pods, or a claim, whose `pods` stay empty."""
 
-    __slots__ = ("addresses", "card", "counts", "health", "pods")
+    __slots__ = ("addresses", "card", "counts", "health", "is_only_unreachable", "pods")
 
     def __init__(self) -> None:
         self.pods: dict[Key, PodRow] = {}
@@ -64,6 +63,8 @@ class IndexEntry:
         self.counts: Counter[int] = Counter()
         # None if the entry is not listed: it is not evaluated yet, or its object is gone or is not top-level.
         self.health: Health | None = None
+        # Whether an application is BAD only because of a Service or a route.
+        self.is_only_unreachable = False
         # Both are caches, which `cards.py` fills on demand and which are dropped after a change.
         self.card: pb.Card | None = None
         self.addresses: Addresses | None = None
@@ -87,6 +88,9 @@ class EntryList:
         # By namespace, the number of entries for each (kind, API group, state). The namespace "" counts all.
         self.counts: dict[str, Counter[tuple[str, str, int]]] = {}
         self._evaluate = evaluate
+
+    def bad(self) -> list[tuple[ObjectName, IndexEntry]]:
+        return [(name, self.by_name[name]) for _, _, name in takewhile(lambda key: not key[0], self.order)]
 
     def touch(self, name: ObjectName) -> IndexEntry:
         """Marks an entry as changed and returns it. A missing entry is created."""
@@ -153,7 +157,7 @@ class ClusterIndex:
     """The three lists of the overview, and the counts of pods. It uses about 500 bytes of memory per pod."""
 
     def __init__(self, informers: Informers, clock: Clock) -> None:
-        self.checks = Checks()
+        self.guard = CheckGuard()
         self.informers = informers
         self.find = informers.find
         self._clock = clock
@@ -163,15 +167,19 @@ class ClusterIndex:
         self._lists = self.nodes, self.applications, self.claims
         # By namespace, the number of pods in each state. The namespace "" counts all.
         self.pod_counts: dict[str, Counter[int]] = {}
-        # Set at each change, and cleared by `refresh`.
+        # Set at each change.
         self.changed = asyncio.Event()
-        # Increases with each change of a Node or, despite the name, of a PersistentVolume. The publisher
-        # then recomputes what depends on all of them, such as the cluster's total capacity.
-        self.nodes_and_volumes_version = 0
+        # Increases with each `refresh` after a change.
+        self.version = 0
+        self._is_outdated = True
+        self._refreshing = asyncio.Lock()
+        # The pods with a container that was killed for its memory in its current or its previous run.
+        self.oom_killed: set[Key] = set()
         self._rows: dict[Key, PodRow] = {}
         self._unreachable: frozenset[ObjectName] = frozenset()
-        # A heap of (wall time in ns, pod) for the pods whose health changes with time. Items may be stale.
-        self._due: list[tuple[int, Key]] = []
+        # A heap of (wall time in ns, name) for the pods and applications whose health changes with time.
+        # Items may be stale.
+        self._due: list[tuple[int, ObjectName]] = []
         # The namespaces whose applications have outdated addresses. The namespace "" stands for all.
         self._outdated_namespaces: set[str] = set()
         # The default finds none. The publisher replaces it when it watches Gateways.
@@ -213,8 +221,12 @@ class ClusterIndex:
         obj = old if new is None else new
         # A later change does not make up for a lost one, so the failure stays until the index is rebuilt.
         name = "the changes of objects"
-        if failure := self.checks.attempt(name, lambda: handler(obj, old, new), str):
-            self.checks.failures[name] = failure
+        if failure := self.guard.attempt(name, lambda: handler(obj, old, new), str):
+            self.guard.failures[name] = failure
+        self._mark_changed()
+
+    def _mark_changed(self) -> None:
+        self._is_outdated = True
         self.changed.set()
 
     def _evaluate(
@@ -224,16 +236,24 @@ class ClusterIndex:
         name: ObjectName,
         entry: IndexEntry,
     ) -> Health | None:
-        return self.checks.attempt(check, lambda: evaluate(name, entry), health.unchecked)
+        return self.guard.attempt(check, lambda: evaluate(name, entry), health.unchecked)
 
-    async def refresh(self) -> bool:
-        """Brings the health of all entries up to date, and returns whether anything may have changed."""
-        now_ns = self._clock.wall_ns()
-        has_changed = self.changed.is_set() or bool(self._due and self._due[0][0] <= now_ns)
-        self.changed.clear()
+    async def refresh(self) -> None:
+        """Brings the health of all entries up to date."""
+        async with self._refreshing:
+            now_ns = self._clock.wall_ns()
+            if self._is_outdated or (self._due and self._due[0][0] <= now_ns):
+                self._is_outdated = False
+                await self._refresh(now_ns)
+                self.version += 1
+
+    async def _refresh(self, now_ns: int) -> None:
         while self._due and self._due[0][0] <= now_ns:
             await yield_if_due(for_response=True)
-            if (pod := self.find(kinds.POD, *heapq.heappop(self._due)[1])) is not None:
+            _, name = heapq.heappop(self._due)
+            if name.workload is not None:
+                self.applications.touch(name)
+            elif (pod := self.find(kinds.POD, name.namespace, name.name)) is not None:
                 self._pod_changed(pod, old=pod, new=pod)
         outdated, self._outdated_namespaces = self._outdated_namespaces, set()
         if outdated:
@@ -242,14 +262,17 @@ class ClusterIndex:
                     entry.addresses = entry.card = None
         for entries in self._lists:
             await entries.evaluate_changed()
-        return has_changed
 
     def _pod_changed(self, pod: core.Pod, old: core.Pod | None, new: core.Pod | None) -> None:
         key = pod.metadata.namespace, pod.metadata.name
+        if new is not None and health.last_oom_kill(new):
+            self.oom_killed.add(key)
+        else:
+            self.oom_killed.discard(key)
         before = self._rows.get(key)
         row = None
         if new is not None:
-            row = self.checks.attempt("a pod", lambda: self._row_of(pod), partial(_unchecked_row, pod))
+            row = self.guard.attempt("a pod", lambda: self._row_of(pod), partial(_unchecked_row, pod))
         # An application's Services are found by matching their selectors against its pod template's labels.
         # If it is not a built-in workload, the labels of one of its pods are used instead.
         uses_pod_labels = row is not None and row.application.workload is None
@@ -262,7 +285,7 @@ class ClusterIndex:
         if row is not None:
             self._set_row(key, row, is_present=True)
             if row.health.due_ns and (before is None or before.health.due_ns != row.health.due_ns):
-                heapq.heappush(self._due, (row.health.due_ns, key))
+                heapq.heappush(self._due, (row.health.due_ns, ObjectName.of(pod)))
 
     def _row_of(self, pod: core.Pod) -> PodRow:
         pod_health = health.of_pod(pod, self._clock.wall_ns())
@@ -311,7 +334,6 @@ class ClusterIndex:
 
     def _node_changed(self, node: core.Node, old: object, new: object) -> None:
         self.nodes.touch(ObjectName.of(node))
-        self.nodes_and_volumes_version += 1
 
     def _claim_changed(self, claim: ApiObject, old: object, new: object) -> None:
         self.claims.touch(ObjectName.of(claim))
@@ -319,7 +341,6 @@ class ClusterIndex:
     def _volume_changed(self, volume: storage.PersistentVolume, old: object, new: object) -> None:
         claim = volume.spec.claimRef
         self.claims.touch(ObjectName(claim.namespace, claim.name, kinds.PERSISTENT_VOLUME_CLAIM.kind))
-        self.nodes_and_volumes_version += 1
 
     def _service_or_ingress_changed(self, obj: ApiObject, old: object, new: object) -> None:
         self.invalidate_addresses(obj.metadata.namespace)
@@ -327,7 +348,7 @@ class ClusterIndex:
     def invalidate_addresses(self, namespace: str) -> None:
         """Invalidates the addresses of a namespace's applications, or with "" those of all namespaces."""
         self._outdated_namespaces.add(namespace)
-        self.changed.set()
+        self._mark_changed()
 
     def _evaluate_node(self, name: ObjectName, entry: IndexEntry) -> Health | None:
         node = self.find(kinds.NODE, "", name.name)
@@ -335,17 +356,21 @@ class ClusterIndex:
 
     def set_unreachable(self, applications: frozenset[ObjectName]) -> None:
         """Replaces the set of applications whose Services cannot answer."""
-        if applications is not self._unreachable:
-            for name in applications ^ self._unreachable:
-                self.applications.touch(name)
-                self.changed.set()
-            self._unreachable = applications
+        for name in applications ^ self._unreachable:
+            self.applications.touch(name)
+            self._mark_changed()
+        self._unreachable = applications
 
     def _evaluate_application(self, name: ObjectName, entry: IndexEntry) -> Health | None:
         own = self._evaluate_by_pods(name, entry)
-        if own is not None and own.state in (pb.WELL, pb.BUSY) and name in self._unreachable:
-            return Health(pb.BAD, own.status + UNREACHABLE)
-        return own
+        entry.is_only_unreachable = (
+            own is not None and own.state in (pb.WELL, pb.BUSY) and name in self._unreachable
+        )
+        if own is None:
+            return None
+        if own.due_ns and (entry.health is None or entry.health.due_ns != own.due_ns):
+            heapq.heappush(self._due, (own.due_ns, name))
+        return Health(pb.BAD, f"{own.status}, but requests fail") if entry.is_only_unreachable else own
 
     def _evaluate_by_pods(self, name: ObjectName, entry: IndexEntry) -> Health | None:
         kind = name.workload
@@ -356,7 +381,7 @@ class ClusterIndex:
                 return None
             # Among the built-in workloads, only a CronJob has Jobs.
             jobs = self.informers.of(kinds.JOB).by_index(BY_CONTROLLER, obj.metadata.uid)
-            return health.of_workload(obj, entry.counts, jobs)
+            return health.of_workload(obj, entry.counts, self._clock.wall_ns(), jobs)
         if not entry.pods:
             return None
         row = entry.pods.get((name.namespace, name.name))

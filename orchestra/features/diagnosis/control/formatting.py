@@ -22,6 +22,10 @@ def sentence(text: str) -> str:
     return f"{text[:1].upper()}{text[1:].removesuffix('.')}." if text else ""
 
 
+def with_command(advice: str, command_line: str = "") -> str:
+    return f"{advice.removesuffix('.')}: `{command_line}`" if command_line else advice
+
+
 def is_misspelling(written: str, name: str) -> bool:
     """Whether two names differ only in case, and in one wrong, missing, extra or swapped character."""
     shorter, longer = sorted((written.lower(), name.lower()), key=len)

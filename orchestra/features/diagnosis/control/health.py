@@ -16,12 +16,11 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.features.diagnosis.model.volumes import volume_findings
+from orchestra.features.diagnosis.model.nodes import FAILURES
+from orchestra.features.diagnosis.model.volumes import volume_problems
 from orchestra.objects import kinds, volumes
-from orchestra.objects.findings.missing_data import DATA_MISSING, WAITS
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus, WorkloadOrCronJob
-from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.pods.fencing import is_pinned
 from orchestra.objects.pods.lifecycle import states
 from orchestra.objects.pods.phases import PAUSED_REASON, RESTARTED_REASON, STOPPED_CONTAINERS, STOPPED_REASON
@@ -35,6 +34,7 @@ from orchestra.objects.pods.readiness import (
     is_site_cut_off,
 )
 from orchestra.objects.pods.start_order import SERVICE_LABEL
+from orchestra.objects.problems.missing_data import DATA_MISSING, WAITS
 from orchestra.objects.strategies.pod import summary_of
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.times import ns_of
@@ -57,13 +57,6 @@ STEADY_NS: Final = 60 * NS_PER_SECOND
 # The values of the STATUS column of `kubectl get pods` for a pod that is not ready yet, but has no error.
 _STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
 _NO_CRASH_REASONS: Final = (*UNSEEN_EXIT_REASONS, STOPPED_REASON, RESTARTED_REASON)
-_BAD_NODE_CONDITIONS: Final = (
-    DISK_FAILURE,
-    "MemoryPressure",
-    "DiskPressure",
-    "PIDPressure",
-    "NetworkUnavailable",
-)
 
 
 class Health(NamedTuple):
@@ -127,6 +120,22 @@ def _was_last_restarted_by_crash(pod: core.Pod) -> bool:
     return max(exits, key=lambda each: ns_of(each.finishedAt)).reason not in _NO_CRASH_REASONS
 
 
+class OomKill(NamedTuple):
+    # In Unix seconds.
+    time: int
+    container: str
+
+
+def last_oom_kill(pod: core.Pod) -> OomKill | None:
+    kills = (
+        OomKill(ended.finishedAt.seconds, each.name)
+        for each in (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
+        for ended in (each.state.terminated, each.lastState.terminated)
+        if ended.reason == "OOMKilled"
+    )
+    return max(kills, default=None)
+
+
 def _cannot_mount(pod: core.Pod) -> bool:
     statuses = (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
     return any(each.state.waiting.message.startswith(("MountVolume", WAITS)) for each in statuses)
@@ -139,7 +148,10 @@ def unready_since_ns(pod: core.Pod) -> int:
 
 
 def of_workload(
-    obj: WorkloadOrCronJob, pods_per_state: Mapping[int, int], child_jobs: Sequence[batch.Job] = ()
+    obj: WorkloadOrCronJob,
+    pods_per_state: Mapping[int, int],
+    now_ns: int,
+    child_jobs: Sequence[batch.Job] = (),
 ) -> Health:
     """`child_jobs` are a CronJob's Jobs."""
     kind = kind_of(obj)
@@ -151,7 +163,7 @@ def of_workload(
     if isinstance(obj, batch.Job):
         return _of_job(obj, pods_per_state)
     if isinstance(obj, batch.CronJob):
-        return _of_cron_job(obj, pods_per_state, child_jobs)
+        return _of_cron_job(obj, pods_per_state, now_ns, child_jobs)
     progress = progress_of(obj)
     ready = pods_per_state.get(WELL, 0)
     ready_text = f"{ready} of {progress.wanted} ready"
@@ -244,8 +256,10 @@ def last_finished_job(child_jobs: Sequence[batch.Job]) -> batch.Job | None:
 
 
 def _of_cron_job(
-    cron_job: batch.CronJob, pods_per_state: Mapping[int, int], child_jobs: Sequence[batch.Job]
+    cron_job: batch.CronJob, pods_per_state: Mapping[int, int], now_ns: int, child_jobs: Sequence[batch.Job]
 ) -> Health:
+    from orchestra.features.diagnosis.control.cron_jobs import lapse_of
+
     if pods_per_state.get(BAD):
         return Health(BAD, "Its run is stuck")
     if cron_job.spec.suspend:
@@ -253,11 +267,13 @@ def _of_cron_job(
     last = last_finished_job(child_jobs)
     if last is not None and _of_job(last, {}).state == BAD:
         return Health(BAD, "Its last run has failed")
-    return (
-        Health(WELL, "Running")
-        if cron_job.status.active
-        else Health(IDLE, f"Schedule {cron_job.spec.schedule}")
-    )
+    lapse = lapse_of(cron_job, child_jobs)
+    due_ns = 0 if lapse is None else lapse.since * NS_PER_SECOND
+    if lapse is not None and due_ns <= now_ns:
+        return Health(BAD, lapse.status)
+    if cron_job.status.active:
+        return Health(WELL, "Running", due_ns)
+    return Health(IDLE, f"Schedule {cron_job.spec.schedule}", due_ns)
 
 
 def of_pods(pods_per_state: Mapping[int, int]) -> Health:
@@ -271,7 +287,7 @@ def of_node(node: core.Node) -> Health:
     if not is_ready(node):
         return Health(BAD, "Site cut off" if is_site_cut_off(node) else "Not ready")
     for each in node.status.conditions:
-        if each.type in _BAD_NODE_CONDITIONS and each.status == "True":
+        if each.type in FAILURES and each.status == "True":
             return Health(BAD, each.type)
     return Health(IDLE, "Cordoned") if node.spec.unschedulable else Health(WELL, "Ready")
 
@@ -293,7 +309,7 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return Health(BAD, "Data missing")
     if volume is None or phase != "Bound":
         return Health(BAD if phase == "Lost" else IDLE, phase or "Pending")
-    if any(volume_findings([volume])):
+    if any(volume_problems(volume)):
         return Health(BAD, "At risk")
     is_on_node_disk = bool(volumes.node_of(volume))
     task = copies_of(volume).task if is_on_node_disk else None
@@ -302,6 +318,6 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
     if volumes.is_mirrored(volume):
         from orchestra.objects.volumes.drbd import why_not_redundant
 
-        # A new volume has no finding while its nodes connect.
+        # A new volume has no problem while its nodes connect.
         return Health(BUSY, "Connecting") if why_not_redundant(volume) else Health(WELL, "Redundant")
     return Health(WELL, phase)

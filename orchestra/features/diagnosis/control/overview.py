@@ -4,46 +4,37 @@ It filters the publisher's state by the caller's permissions and request, and se
 the caller has already received.
 
 The overview has a summary and three lists: nodes, applications and volume claims. A "window" is the requested
-page of a list. The summary's problems come from BAD items, from the findings of masters, nodes and volumes,
-and from the periodic checks of Ingresses, Gateways, routes and Services.
+page of a list.
 """
 
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
-from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from orchestra.base.errors import BadRequest
-from orchestra.control.scheduling.formatting import as_sentence
 from orchestra.features.diagnosis.control import cards
-from orchestra.features.diagnosis.control.cluster_index import UNREACHABLE, EntryList
-from orchestra.features.diagnosis.control.permissions import MEMBERS, CallerPermissions
+from orchestra.features.diagnosis.control.cluster_index import EntryList
+from orchestra.features.diagnosis.control.permissions import MEMBERS, ROUTE_RESOURCES, CallerPermissions
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
-from orchestra.features.diagnosis.model.failed_checks import failed_check_findings
+from orchestra.features.diagnosis.control.visibility import message_of, visible
 from orchestra.objects import kinds
-from orchestra.objects.findings.finding import Finding, id_from_text
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAYS
+from orchestra.objects.problems.problem import Problem, Severity
 from orchestra.objects.workloads.applications import WORKLOAD_KINDS_BY_NAME, ObjectName
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 
 if TYPE_CHECKING:
-    from orchestra.features.diagnosis.control.route_checks.monitor import RouteProblem
     from orchestra.features.diagnosis.control.route_rates import RouteRates
-
-T = TypeVar("T")
 
 WINDOW_MAX: Final = 200
 PROBLEMS_DEFAULT: Final = 20
 PROBLEMS_MAX: Final = 200
 _SEARCH_CHARS_MAX: Final = 253
-# Unless the request sets `problems`, the summary names at most this many BAD nodes, this many BAD
-# applications, and this many findings of volumes.
-_PROBLEMS_PER_LIST: Final = 6
 # The kinds that the lists are built from.
 _SHOWN_KINDS: Final[tuple[Kind, ...]] = (
     kinds.NODE,
@@ -54,17 +45,6 @@ _SHOWN_KINDS: Final[tuple[Kind, ...]] = (
     kinds.PERSISTENT_VOLUME,
     *WORKLOADS,
 )
-# The (API group, resource) of each kind that a RouteProblem can be about.
-_ROUTE_CHECK_RESOURCES: Final = {
-    kinds.SERVICE.kind: (kinds.SERVICE.group, kinds.SERVICE.plural),
-    kinds.INGRESS.kind: (kinds.INGRESS.group, kinds.INGRESS.plural),
-    **{
-        kind: (GATEWAYS, f"{kind.lower()}s")
-        for kind in ("Gateway", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute")
-    },
-}
-# A RouteProblem may quote objects of these kinds as its cause, so the caller's access to them is checked.
-_CAUSE_KINDS: Final[tuple[Kind, ...]] = kinds.EVENT, kinds.ENDPOINT_SLICE, kinds.NETWORK_POLICY
 
 
 async def overview(
@@ -87,19 +67,21 @@ async def overview(
     hidden = permissions.hidden
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
     sees_gateways = all([await permissions.has(each) for each in routing])
-    resources = (
-        *_ROUTE_CHECK_RESOURCES.values(),
-        # A route's problem may quote its ListenerSet.
-        (GATEWAYS, "listenersets"),
-        *((kind.group, kind.plural) for kind in (*listable, *_CAUSE_KINDS) if kind.namespaced),
-    )
-    granted = {each for each in resources if await permissions.has(Attributes("list", *each, namespace))}
+    routes = {
+        kind
+        for kind, resource in ROUTE_RESOURCES.items()
+        if await permissions.has(Attributes("list", *resource, namespace))
+    }
     viewer = _Viewer(
-        publisher, request, namespace, listable, sees_all_pods, sees_masters, sees_gateways, hidden, granted
+        publisher, request, namespace, listable, sees_all_pods, sees_masters, sees_gateways, hidden, routes
     )
-    async with aclosing(publisher.states()) as states:
-        async for _ in states:
+    async with aclosing(publisher.states(is_thorough=request.is_thorough)) as states:
+        known = None
+        async for problems in states:
             began = time.thread_time()
+            if problems is not known:
+                known = problems
+                viewer.set_problems(await visible(problems, permissions, namespace))
             update = viewer.update()
             # The publisher slows down its updates if `spent_seconds` is high. A caller's first update is
             # large, and is not counted.
@@ -111,23 +93,6 @@ async def overview(
                 yield update
             if not request.watch:
                 return
-
-
-def all_problems(publisher: OverviewPublisher) -> Sequence[pb.Problem]:
-    """Returns every problem that an administrator would see. Call it while iterating `publisher.states`."""
-    resources = {(kind.group, kind.plural) for kind in (*_SHOWN_KINDS, *_CAUSE_KINDS)}
-    viewer = _Viewer(
-        publisher,
-        pb.OverviewRequest(problems=2**32 - 1),
-        namespace="",
-        listable=set(_SHOWN_KINDS),
-        sees_all_pods=True,
-        sees_masters=True,
-        sees_gateways=True,
-        hidden=[],
-        granted={*resources, *_ROUTE_CHECK_RESOURCES.values(), (GATEWAYS, "listenersets")},
-    )
-    return viewer._summarize().problems
 
 
 class _Section:
@@ -184,8 +149,7 @@ class _Viewer:
 
     listable: the kinds that the caller may list in the namespace.
     hidden: the resources that the caller may not list, for the summary.
-    granted: the (API group, resource) pairs that the caller may list in the namespace, among those that the
-        route problems can mention.
+    routes: the kinds of routes that the caller may list in the namespace.
     """
 
     def __init__(
@@ -198,13 +162,12 @@ class _Viewer:
         sees_masters: bool,
         sees_gateways: bool,
         hidden: list[str],
-        granted: set[tuple[str, str]],
+        routes: set[str],
     ) -> None:
         self._publisher = publisher
         self._namespace = namespace
         self._listable = listable
         self._sees_masters = sees_masters
-        self._sees_all_pods = sees_all_pods
         self._hidden = hidden
         self.has_built_first_update = False
         self._summary: pb.Summary | None = None
@@ -213,20 +176,10 @@ class _Viewer:
         # The rates from which the applications' traffic was last computed, and the result.
         self._route_rates: RouteRates | None = None
         self._traffic = pb.ApplicationTraffic()
-        self._granted = granted
-        # The request's limit on the number of problems in the summary, or 0 for the default limits.
-        self._problems_max = request.problems
-        # The permissions and request fields that the summary depends on. Viewers with the same key share one
-        # summary, which the publisher drops when the cluster's state changes.
-        self._summary_key = (
-            namespace,
-            frozenset(listable),
-            sees_all_pods,
-            sees_masters,
-            tuple(hidden),
-            frozenset(granted),
-            request.problems,
-        )
+        self._routes = routes
+        self._problems_max = request.problems or PROBLEMS_DEFAULT
+        # The part of the summary that comes from the diagnosis.
+        self._problems = pb.Summary()
         search = request.search.strip().lower()
         # The request may ask for a single application.
         only = ObjectName.from_ref(request.application) if request.application.name else None
@@ -268,8 +221,7 @@ class _Viewer:
         publisher = self._publisher
         index = self._publisher.index
         update = pb.OverviewUpdate()
-        if (summary := publisher.summaries.get(self._summary_key)) is None:
-            summary = publisher.summaries[self._summary_key] = self._summarize()
+        summary = self._summarize()
         if summary != self._summary:
             self._summary = summary
             update.summary.CopyFrom(summary)
@@ -282,14 +234,11 @@ class _Viewer:
             update.now = publisher.now
             # A load is the resource usage of a node. The load without a key is that of all nodes together.
             if kinds.NODE in self._listable:
-                total_allocatable = publisher.node_and_volume_findings.allocatable
-                update.loads.add(used=publisher.used, allocatable=total_allocatable)
+                update.loads.append(publisher.total_load)
             for name in self._nodes.names:
-                update.loads.add(
-                    key=name.key, used=publisher.used_on(name.name), disk=publisher.disk_of(name.name)
-                )
-        if self._route_rates is not publisher.polled.route_rates or update.HasField("applications"):
-            self._route_rates = publisher.polled.route_rates
+                update.loads.add(key=name.key).MergeFrom(publisher.load_of(name.name))
+        if self._route_rates is not publisher.route_rates or update.HasField("applications"):
+            self._route_rates = publisher.route_rates
             traffic = self._application_traffic()
             if traffic != self._traffic:
                 self._traffic = traffic
@@ -314,7 +263,7 @@ class _Viewer:
         """Whether the caller may list a route, which is named as KIND/NAMESPACE/NAME."""
         kind, _, key = route.partition("/")
         is_in_scope = self._namespace in ("", key.partition("/")[0])
-        return is_in_scope and _ROUTE_CHECK_RESOURCES.get(kind) in self._granted
+        return is_in_scope and kind in self._routes
 
     def _summarize(self) -> pb.Summary:
         publisher = self._publisher
@@ -334,133 +283,24 @@ class _Viewer:
                 )
             )
         if self._sees_masters:
-            summary.masters.extend(publisher.polled.masters)
+            summary.masters.extend(publisher.masters)
             # The time of the last scheduled backup is 0 before the first one, and None without a schedule.
-            if publisher.polled.backup_time is not None:
-                summary.backup_time = publisher.polled.backup_time
-        limit = self._problems_max or PROBLEMS_DEFAULT
-        visible = {kind for kind, resource in _ROUTE_CHECK_RESOURCES.items() if resource in self._granted}
-        route_problems = [
-            it for it in publisher.route_problems.get(self._namespace, ()) if it.subject.kind in visible
-        ]
-        summary.bad_sites = sum(each.observation.state == pb.BAD for each in route_problems)
-        explained = {
-            name for each in route_problems for name in each.applications if self._sees_application(name)
-        }
-        for each in route_problems:
-            if each.observation.state == pb.BAD and explained.isdisjoint(each.applications):
-                summary.bad_routes[each.subject.kind] += 1
-        problems = [
-            *(_problem_of_finding(each, is_bad=True) for each in publisher.failed_checks),
-            *self._listed("the masters", self._master_problems()),
-            *self._listed("the nodes", self._node_problems(summary)),
-            *self._listed("the applications", self._application_problems(summary, explained)),
-            *self._listed("the volumes", self._volume_problems(summary)),
-            *self._listed("the routes", map(self._route_problem, route_problems[:limit])),
-        ]
-        problems.sort(key=lambda problem: problem.state != pb.BAD)
-        if self._sees_masters or kinds.NODE in self._listable:
-            # Injected faults come first, because they may explain all the rest.
-            problems[:0] = map(_problem_of_finding, self._publisher.polled.fault_findings)
-        summary.more_problems += len(route_problems[limit:]) + len(problems[limit:])
-        summary.problems.extend(problems[:limit])
-        for problem in summary.problems:
-            problem.id = problem.id or _default_id(problem)
+            if publisher.cluster.backup_time is not None:
+                summary.backup_time = publisher.cluster.backup_time
+        summary.MergeFrom(self._problems)
         return summary
 
-    def _route_problem(self, problem: "RouteProblem") -> pb.Problem:
-        """Converts a route problem, without the details that the caller may not read."""
-
-        def is_granted(need: Attributes) -> bool:
-            return (need.group, need.resource) in self._granted and self._namespace in ("", need.namespace)
-
-        seen = problem.observation.redacted(is_granted)
-        remedy = f"{seen.advice.removesuffix('.')}: `{seen.command}`." if seen.command else seen.advice
-        return pb.Problem(
-            state=seen.state,
-            text=seen.text,
-            remedy=remedy,
-            subject=problem.subject.ref,
-            id=problem.id,
-            is_quiet=problem.is_quiet,
+    def set_problems(self, problems: Sequence[Problem]) -> None:
+        shown = problems[: self._problems_max]
+        summary = pb.Summary(
+            problems=map(message_of, shown), more_problems=len(problems) - len(shown), bad_sites=0
         )
-
-    def _first(self, items: Sequence[T], summary: pb.Summary) -> Sequence[T]:
-        """Returns as many items as one list may add to the problems, and counts the others in `summary`."""
-        limit = self._problems_max or _PROBLEMS_PER_LIST
-        summary.more_problems += len(items[limit:])
-        return items[:limit]
-
-    def _listed(self, subject: str, problems: Iterable[pb.Problem]) -> list[pb.Problem]:
-        """Consumes a lazy iterable. If that raises an error, the result is a problem that says so."""
-        name = f"the problems of {subject}"
-
-        def failed(failure: str) -> list[pb.Problem]:
-            return [_problem_of_finding(each, is_bad=True) for each in failed_check_findings({name: failure})]
-
-        return self._publisher.checks.attempt(name, lambda: list(problems), failed)
-
-    def _master_problems(self) -> Iterator[pb.Problem]:
-        publisher = self._publisher
-        if self._sees_masters:
-            is_bad = any(each.state == pb.BAD for each in publisher.polled.masters)
-            yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.polled.master_findings)
-            yield from (_problem_of_finding(each, is_bad=True) for each in publisher.polled.actor_findings)
-            yield from map(_problem_of_finding, publisher.destination_findings)
-            yield from map(_problem_of_finding, publisher.polled.sign_in_findings)
-            # They name the data of all namespaces.
-            if self._sees_all_pods and kinds.PERSISTENT_VOLUME in self._listable:
-                yield from publisher.polled.backup_problems
-
-    def _node_problems(self, summary: pb.Summary) -> Iterator[pb.Problem]:
-        publisher = self._publisher
-        if kinds.NODE in self._listable:
-            yield from self._problems_of_entries(publisher.index.nodes, lambda name: True, summary)
-            # Nodes that are not ready are listed as BAD entries, so skip the finding that would repeat them.
-            node_findings = publisher.node_and_volume_findings.of_nodes
-            yield from (
-                _problem_of_finding(each) for each in node_findings if not each.problem.endswith(" not ready")
-            )
-            yield from map(_problem_of_finding, publisher.polled.mesh_findings)
-            yield from map(_problem_of_finding, publisher.disk_findings)
-            # They name the objects of all namespaces.
-            if self._sees_all_pods:
-                yield from map(_problem_of_finding, publisher.polled.exposure_findings)
-
-    def _application_problems(self, summary: pb.Summary, explained: set[ObjectName]) -> Iterator[pb.Problem]:
-        """`explained` has the applications for which the caller gets the problem of a Service or a route."""
-        applications = self._publisher.index.applications
-
-        def needs_own_problem(name: ObjectName) -> bool:
-            health = applications.by_name[name].health
-            is_repeated = name in explained and health is not None and health.status.endswith(UNREACHABLE)
-            return self._sees_application(name) and not is_repeated
-
-        yield from self._problems_of_entries(applications, needs_own_problem, summary)
-
-    def _volume_problems(self, summary: pb.Summary) -> Iterator[pb.Problem]:
-        publisher = self._publisher
-        if kinds.POD in self._listable:
-            own = [each for where, each in publisher.polled.data_findings if self._namespace in ("", where)]
-            yield from map(_problem_of_finding, self._first(own, summary))
-        if kinds.PERSISTENT_VOLUME in self._listable:
-            volume_findings = self._first(publisher.node_and_volume_findings.of_volumes, summary)
-            yield from (_problem_of_finding(each, is_bad=True) for each in volume_findings)
-
-    def _problems_of_entries(
-        self, entries: EntryList, is_seen: Callable[[ObjectName], bool], summary: pb.Summary
-    ) -> Iterator[pb.Problem]:
-        """Yields a problem for each of the first BAD entries. Those come first in the list's order."""
-        # The first element of a sort key is False for an entry that is BAD.
-        bad = (name for _, _, name in takewhile(lambda sort_key: not sort_key[0], entries.order))
-        for name in self._first(list(filter(is_seen, bad)), summary):
-            entry = entries.by_name[name]
-            assert entry.health is not None
-            text = entry.health.status
-            if name.namespace and entry.counts[pb.BAD] and name.kind != kinds.POD.kind:
-                worst = next(pod.health for pod in entry.pods.values() if pod.health.state == pb.BAD)
-                text += f" ({worst.status})"
-            yield pb.Problem(state=pb.BAD, text=text, subject=name.ref)
+        for each in problems:
+            if each.subject and each.subject.kind in ROUTE_RESOURCES and each.severity >= Severity.PROBLEM:
+                summary.bad_sites += 1
+                if not any(map(self._sees_application, each.affects)):
+                    summary.bad_routes[each.subject.kind] += 1
+        self._problems = summary
 
 
 def _by_state(counts: Iterable[tuple[int, int]]) -> Mapping[str, int]:
@@ -469,24 +309,3 @@ def _by_state(counts: Iterable[tuple[int, int]]) -> Mapping[str, int]:
     for state, count in counts:
         total[pb.State.Name(cast("Any", state))] += count
     return +total
-
-
-def _problem_of_finding(finding: Finding, *, is_bad: bool = False) -> pb.Problem:
-    return pb.Problem(
-        state=pb.BAD if is_bad or finding.is_fatal or finding.is_outage else pb.BUSY,
-        text=f"{as_sentence(finding.problem)}.",
-        remedy=f"{as_sentence(finding.remedy)}.",
-        id=finding.id,
-        is_quiet=finding.is_quiet,
-    )
-
-
-def _default_id(problem: pb.Problem) -> str:
-    subject = problem.subject
-    if not subject.name:
-        return id_from_text(problem.text)
-    name = f"{subject.kind.lower()}/{subject.name}"
-    # The text of a ready node's problem is the type of a condition. A filling disk leads to DiskPressure.
-    if subject.kind == kinds.NODE.kind and problem.text.isalpha():
-        return f"{name}/{'disk' if problem.text == 'DiskPressure' else problem.text.lower()}"
-    return name

@@ -5,12 +5,27 @@ Insight reads the leader's informers directly, so it must itself leave out what 
 
 from typing import Final
 
-from orchestra.objects.kinds import Kind
+from orchestra.objects.kinds import INGRESS, SERVICE, Kind
+from orchestra.objects.network.gateways import GROUP as GATEWAYS
+from orchestra.objects.problems.problem import Right
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import ORCHESTRA_API_GROUP, Attributes
 
 # The permission to list the masters. In RBAC rules, their resource is called "members".
 MEMBERS: Final = Attributes("list", ORCHESTRA_API_GROUP, "members")
+MEMBERS_RIGHT: Final = Right(MEMBERS.group, MEMBERS.resource)
+# The API group and the resource of each kind that the check of routes examines.
+ROUTE_RESOURCES: Final = {
+    **{kind.kind: (kind.group, kind.plural) for kind in (SERVICE, INGRESS)},
+    **{
+        kind: (GATEWAYS, f"{kind.lower()}s")
+        for kind in ("Gateway", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute")
+    },
+}
+
+
+def right_to_list(kind: Kind, namespace: str = "") -> Right:
+    return Right(kind.group, kind.plural, namespace if kind.namespaced else "")
 
 
 def listing(kind: Kind, namespace: str = "") -> Attributes:

@@ -10,6 +10,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest
 from orchestra.control.agents.hub import AgentHub
+from orchestra.features.diagnosis.control.explanations.known_problems import add_problem, concerning
 from orchestra.features.diagnosis.control.history.queries import query_history
 from orchestra.features.diagnosis.control.history.recorder import TimelineRecorder
 from orchestra.features.diagnosis.control.history.sampler import UsageSampler
@@ -18,11 +19,13 @@ from orchestra.features.diagnosis.control.overview import overview
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
+from orchestra.features.diagnosis.control.visibility import visible
 from orchestra.objects import kinds, volumes
-from orchestra.objects.findings.finding import NOTIFICATION_SECRET_TYPE
 from orchestra.objects.kinds import LEASE, SECRET
 from orchestra.objects.nodes import LEASE_NAMESPACE
 from orchestra.objects.pods.placement import unscheduled_message
+from orchestra.objects.problems.problem import NOTIFICATION_SECRET_TYPE
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
@@ -71,7 +74,7 @@ class InsightLeader:
         self._history = history
         self._masters = masters
         self._usage = usage
-        self.publisher = OverviewPublisher(sources, masters, objects)
+        self.publisher = OverviewPublisher(sources, masters, objects, history)
         self.timeline_recorder = TimelineRecorder(history, objects, self._hub.informers, masters.own_name)
         # Maps (caller, pod's uid, scheduler's message) to (expiry in the event loop's time, advice).
         self._advice: OrderedDict[tuple[User, str, str], tuple[float, pb.Step | None]] = OrderedDict()
@@ -178,13 +181,27 @@ class InsightLeader:
             await LeaseReader(self._objects).get_encoded(kind, namespace, ref.name)
             return pb.Explanation()
         obj = await self._objects.get(kind, namespace, ref.name)
-        return await (await self._new_explainer()).explain(obj)
+        permissions = CallerPermissions()
+        explanation = await (await self._new_explainer(permissions)).explain(obj)
+        return await self._with_problems(explanation, permissions, ObjectName.of(obj))
 
     async def why_url(self, url: str) -> pb.Explanation:
         """Explains to the current caller how requests for a URL are routed. Raises: ApiError."""
-        return await (await self._new_explainer()).explain_url(url)
+        permissions = CallerPermissions()
+        explanation = await (await self._new_explainer(permissions)).explain_url(url)
+        return await self._with_problems(explanation, permissions)
 
-    async def _new_explainer(self) -> "RouteChain":
+    async def _with_problems(
+        self, explanation: pb.Explanation, permissions: CallerPermissions, *asked: ObjectName
+    ) -> pb.Explanation:
+        """Adds the problems that concern the objects of an explanation, or those that were asked about."""
+        names = [*asked, *(ObjectName.from_ref(step.ref) for step in explanation.steps)]
+        for problem in concerning(await self.publisher.problems(), names):
+            for each in await visible([problem], permissions, problem.namespace):
+                add_problem(explanation, each)
+        return explanation
+
+    async def _new_explainer(self, permissions: CallerPermissions) -> "RouteChain":
         await import_in_thread("orchestra.features.diagnosis.control.explanations.route_chain")
         from orchestra.features.diagnosis.control.explanations.route_chain import RouteChain
 
@@ -192,7 +209,6 @@ class InsightLeader:
         from orchestra.features.diagnosis.control.route_checks.services import wait_for_caches
 
         await wait_for_caches(self._hub.informers)
-        permissions = CallerPermissions()
         return RouteChain(
             self._objects, self._sources, permissions, lambda pod: self._advise(pod, permissions)
         )

@@ -7,13 +7,25 @@ from typing import TYPE_CHECKING
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.control.home.tracker import Home
-from orchestra.objects.findings.finding import Finding
-from orchestra.objects.findings.missing_data import GoodBackups
+from orchestra.objects.problems.missing_data import GoodBackups
+from orchestra.objects.problems.problem import Problem
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.ledger_v1_pb2 import Report
 
 if TYPE_CHECKING:
     from orchestra.features.ingress.control.context import Edge
+
+
+async def _nothing() -> tuple[()]:
+    return ()
+
+
+async def _no_backups() -> Report:
+    return Report()
+
+
+async def _no_text() -> str:
+    return ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,13 +38,14 @@ class MastersInfo:
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
     # Returns why some masters on an external etcd are too old.
     refusals: Callable[[], Collection[str]] = tuple
-    # None if the masters cannot take backups.
-    backups: Callable[[], Awaitable[Report]] | None = None
-    actor_trees: Callable[[], Awaitable[Sequence[api.ActorsResponse]]] | None = None
-    # Returns a finding for each fault that an administrator has injected, while it lasts.
-    faults: Callable[[], Awaitable[Sequence[Finding]]] | None = None
-    # Contacts the provider with which browsers sign in. Returns what is wrong with it, or "".
-    sign_in_problem: Callable[[], Awaitable[str]] | None = None
+    backups: Callable[[], Awaitable[Report]] = _no_backups
+    actor_trees: Callable[[], Awaitable[Sequence[api.ActorsResponse]]] = _nothing
+    # Returns a problem for each fault that an administrator has injected, while it lasts.
+    faults: Callable[[], Awaitable[Sequence[Problem]]] = _nothing
+    # Contacts the provider with which users sign in. Returns what is wrong with it, or "".
+    sign_in_problem: Callable[[], Awaitable[str]] = _no_text
+    # Whether all requests need credentials.
+    is_secure: Callable[[], bool] = lambda: True
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.objects.problems.problem import Problem, Severity, abbreviate_names
 from orchestra.pb import api_v1_pb2 as api
 
 # Maps the id of each master that answered a direct request to the member list that this master reported.
@@ -20,14 +20,14 @@ _DISK_REMEDIES: Final = {
 _LINK_REMEDY: Final = "check the firewalls, routes and cables between them"
 
 
-def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Iterator[Finding]:
+def master_problems(members: Sequence[api.ClusterMember], views: Views) -> Iterator[Problem]:
     """Yields the faults of the masters. A cluster on an external etcd has no Raft group, so no `members`."""
     if members and not any(member.leader for member in members):
         remedy = (
             "start more than half of the masters; if they are lost, "
             'see "When a majority is lost" in docs/how-to/masters.md'
         )
-        yield Finding("no master leads, so nothing can change", remedy, is_fatal=True)
+        yield Problem("master/no-leader", Severity.FATAL, "no master leads, so nothing can change", remedy)
     for member in members:
         name = member.name or member.id
         remedy = f"start it, or run `orchestra member remove {name}` if it is permanently gone"
@@ -39,52 +39,44 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
         self_report = next(
             (each for each in views.get(member.id, ()) if each.id == member.id and each.reason), member
         )
-        finding = partial(Finding, is_fatal=False, id=f"master/{name}")
+        problem = partial(Problem, f"master/{name}", Severity.PROBLEM)
         if not member.started:
-            yield finding(f"master {name} has never started", remedy)
+            yield problem(f"master {name} has never started", remedy)
         elif self_report.reason in _DISK_REMEDIES:
-            yield finding(f"master {name}: {self_report.problem}", _DISK_REMEDIES[self_report.reason])
+            yield problem(f"master {name}: {self_report.problem}", _DISK_REMEDIES[self_report.reason])
         elif is_silent and member.leader:
-            problem = f"master {name} leads, but this machine does not reach it at {member.api_address}"
-            yield finding(problem, _LINK_REMEDY)
+            cause = f"master {name} leads, but this machine does not reach it at {member.api_address}"
+            yield problem(cause, _LINK_REMEDY)
         elif is_silent:
             why = f" ({member.problem})" if member.problem else ""
             if member.id in views:
-                yield finding(f"master {name} runs, but does not follow the leader{why}", _LINK_REMEDY)
+                yield problem(f"master {name} runs, but does not follow the leader{why}", _LINK_REMEDY)
             else:
-                yield finding(f"master {name} at {member.api_address} does not answer{why}", remedy)
+                yield problem(f"master {name} at {member.api_address} does not answer{why}", remedy)
         elif member.problem:
             remedy = "run `orchestra doctor` as root there"
-            yield finding(f"master {name} has a problem: {member.problem}", remedy)
+            yield problem(f"master {name} has a problem: {member.problem}", remedy)
     voters = sum(not member.learner for member in members)
     if voters and voters % 2 == 0:
-        problem = f"{voters} masters tolerate no more failed machines than {voters - 1} would"
-        yield Finding(problem, "add a master, or remove one", is_fatal=False, is_quiet=True)
+        cause = f"{voters} masters tolerate no more failed machines than {voters - 1} would"
+        yield Problem("master/even", Severity.WARNING, cause, "add a master, or remove one", is_quiet=True)
 
 
-def old_master(refusal: str) -> Finding:
-    """Reports a master on an external etcd that is too old to run beside the others."""
-    remedy = (
-        "stop it now, because it writes to etcd without this release's checks. Then start it on this "
-        "release, or run `orchestra revoke master/NAME`"
-    )
-    return Finding(refusal, remedy, is_fatal=False, is_outage=True)
+def version_problems(problem_id: str, versions: Mapping[str, str]) -> Iterator[Problem]:
+    """`versions` are those of Orchestra, by names such as "node pi"."""
+    by_version = defaultdict(list)
+    for name, version in versions.items():
+        by_version[version].append(name)
+    if len(by_version) > 1:
+        listed = (f"{version} on {abbreviate_names(names)}" for version, names in sorted(by_version.items()))
+        remedy = "upgrade the older ones, as with `orchestra fleet upgrade`"
+        yield Problem(
+            problem_id, Severity.WARNING, f"versions differ: {'; '.join(listed)}", remedy, is_quiet=True
+        )
 
 
-def sign_in_outage(problem: str, route_count: int) -> Finding:
-    """Reports that the leader cannot use the provider on which some routes depend."""
-    routes = "1 route" if route_count == 1 else f"{route_count} routes"
-    return Finding(
-        f"the sign-in provider does not work, so nobody can sign in to {routes}: {problem}",
-        "check that the provider runs, and see `orchestra sign-in status`",
-        is_fatal=False,
-        id="sign-in/provider",
-        is_outage=True,
-    )
-
-
-def link_findings(views: Views) -> Iterator[Finding]:
-    """Yields a finding for each master that cannot reach other masters, although those are running."""
+def link_problems(views: Views) -> Iterator[Problem]:
+    """Yields a problem for each master that cannot reach other masters, although those are running."""
     for id_, members in views.items():
         name = next((each.name for each in members if each.id == id_), id_)
         # `unreached` means that the reporting master has no connection to that member's Raft address.
@@ -94,13 +86,12 @@ def link_findings(views: Views) -> Iterator[Finding]:
             if each.unreached and each.id in views
         ]
         if missed:
-            yield Finding(
-                f"master {name} does not reach {abbreviate_names(missed)}", _LINK_REMEDY, is_fatal=False
-            )
+            cause = f"master {name} does not reach {abbreviate_names(missed)}"
+            yield Problem(f"master/{name}/links", Severity.WARNING, cause, _LINK_REMEDY)
 
 
-def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.ClusterMember]) -> Iterator[Finding]:
-    """Yields a finding for each running master that some nodes cannot reach.
+def detour_problems(detours: Sequence[api.Detour], members: Sequence[api.ClusterMember]) -> Iterator[Problem]:
+    """Yields a problem for each running master that some nodes cannot reach.
 
     A `Detour` is about one node: `unreached` has the API addresses of the masters that it cannot connect to.
     If the leader is among them, `relay` is another master that forwards the node's messages to the leader.
@@ -120,7 +111,7 @@ def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.Cluster
             continue
         subject = f"nodes {abbreviate_names(sorted(names))} do" if len(names) > 1 else f"node {names[0]} does"
         master = f"master {member.name}" if member.name else "the master"
-        problem = f"{subject} not reach {master} at {address}"
+        cause = f"{subject} not reach {master} at {address}"
         if member.leader and relays[address]:
-            problem += f", which leads; relayed by {abbreviate_names(sorted(relays[address]))}"
-        yield Finding(problem, _LINK_REMEDY, is_fatal=False)
+            cause += f", which leads; relayed by {abbreviate_names(sorted(relays[address]))}"
+        yield Problem(f"master/{member.name or address}/unreached", Severity.WARNING, cause, _LINK_REMEDY)

@@ -10,6 +10,7 @@ from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from orchestra.base.url_logins import HOW_TO_ESCAPE, has_escape_in_login, has_unclear_host, with_escaped_login
+from orchestra.objects.problems.problem import Problem
 
 NAMESPACE: Final = "kube-system"
 SECRET_PREFIX: Final = "orchestra-notify-"
@@ -101,6 +102,17 @@ class Mute(NamedTuple):
     def matches(self, namespace: str, problem_id: str) -> bool:
         path = f"{problem_id.lower()}/"
         return fnmatchcase(namespace, self.namespace) and fnmatchcase(path, f"{self.pattern.lower()}/*")
+
+
+def former_id(problem: Problem) -> str:
+    """Returns the id that a problem has in the mutes and the incidents which 0.7.0 has stored."""
+    topic = problem.id.partition("/")[0]
+    if topic in ("mesh", "network"):
+        return "/".join(problem.id.split("/")[:2])
+    if topic not in ("persistentvolumeclaim", "persistentvolume") and problem.id != "node/none":
+        return problem.id
+    first_clause = re.split(r": | \(|; |\. ", problem.cause.lower(), maxsplit=1)[0]
+    return "-".join(re.findall(r"(?<![a-z0-9./-])[a-z][a-z0-9./-]*", first_clause))
 
 
 def read_mutes(data: Mapping[str, str], now: float) -> list[Mute]:

@@ -1,49 +1,50 @@
-"""The health check of the PersistentVolumes that the built-in provisioner stores on nodes.
+"""The problems that the control plane records in the annotations of provisioned volumes. It is pure."""
 
-It turns the problems that the control plane records in a volume's annotations into findings. None of them is
-fatal.
-"""
-
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
-from orchestra.objects.findings import missing_data
-from orchestra.objects.findings.finding import Finding
-from orchestra.objects.findings.missing_data import restore_command
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.problems import missing_data
+from orchestra.objects.problems.problem import Problem, Severity
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.drbd_support import why_no_pair
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, claim_of
 from orchestra.objects.volumes.matching import UNCONFIRMED
 from orchestra.objects.volumes.versions import FAILURE, FOUND
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core, storage
 
-
-def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator[Finding]:
-    """Yields findings for volumes that are unavailable, were recovered, or cannot be copied or fail over."""
-    for volume in all_volumes:
-        # Skip the volumes that the provisioner has not placed on a node, and those about to be erased.
-        if volumes.node_of(volume) and not volumes.is_marked_for_erasure(volume):
-            yield from _findings(volume)
+# The end of a problem's id, its cause and its remedy, which is "" to see the object's description.
+_Fault = tuple[str, str, str]
 
 
-def lost_volume_findings(
-    all_volumes: Sequence[storage.PersistentVolume], node_names: Container[str]
-) -> Iterator[Finding]:
-    """Yields a finding for each mirrored claim whose node no longer exists. `missing_data` has the others."""
-    for volume in all_volumes:
-        node = volumes.node_of(volume)
-        is_claimed = volume.status.phase == "Bound" and not snapshots.is_snapshot_volume(volume)
-        is_lost = volumes.is_mirrored(volume) and node not in node_names
-        if is_lost and is_claimed and not volumes.is_marked_for_erasure(volume):
-            namespace, name = claim_of(volume)
-            problem = f"claim {namespace}/{name} was on node {node}, which no longer exists"
-            remedy = f"unless it has a copy on another node, run {restore_command(namespace, name)}"
-            yield Finding(problem, remedy, is_fatal=False)
+def claim_name(volume: storage.PersistentVolume) -> ObjectName | None:
+    """Returns the claim to which a volume is bound."""
+    if volume.status.phase != "Bound" or snapshots.is_snapshot_volume(volume):
+        return None
+    return ObjectName(*claim_of(volume), PERSISTENT_VOLUME_CLAIM.kind)
 
 
-def mirror_setup_findings(nodes: Sequence[core.Node], masters: int) -> Iterator[Finding]:
+def volume_problems(volume: storage.PersistentVolume, *, has_node: bool = True) -> Iterator[Problem]:
+    """Yields that a volume is unavailable, was recovered, or cannot be copied or fail over."""
+    if not volumes.node_of(volume) or volumes.is_marked_for_erasure(volume):
+        return
+    claim = claim_name(volume)
+    subject = claim or ObjectName.of(volume)
+    words = f"pvc -n {claim.namespace} {claim.name}" if claim else f"pv {subject.name}"
+    for aspect, cause, remedy in _faults(volume, has_node=has_node):
+        yield Problem(
+            f"{subject.kind.lower()}/{subject.name}/{aspect}",
+            Severity.PROBLEM,
+            cause,
+            remedy or f"see `orchestra describe {words}`",
+            subject=subject,
+        )
+
+
+def mirror_setup_problems(nodes: Sequence[core.Node], masters: int) -> Iterator[Problem]:
     """Yields what a cluster that uses mirrored volumes lacks for them. `masters` is 0 if it is unknown."""
     why = why_no_pair(nodes)
     if nodes and why:
@@ -51,19 +52,60 @@ def mirror_setup_findings(nodes: Sequence[core.Node], masters: int) -> Iterator[
             "run `orchestra fleet up --mirrored --fix`, or on each node "
             "`sudo orchestra doctor --mirrored --fix`"
         )
-        yield Finding(why, remedy if len(nodes) > 1 else "add a second node", is_fatal=False)
+        remedy = remedy if len(nodes) > 1 else "add a second node"
+        yield Problem("mirrors/nodes", Severity.WARNING, why, remedy, is_quiet=True)
     if masters == 1:
-        yield Finding(
+        yield Problem(
+            "mirrors/masters",
+            Severity.WARNING,
             "the cluster has one master: if it fails together with one node of a mirrored volume, the volume "
             "neither accepts writes nor fails over until the master is back",
             "run three masters, or keep the master on a machine that has no copies",
-            is_fatal=False,
+            is_quiet=True,
         )
 
 
-def _redundancy_findings(
-    volume: storage.PersistentVolume, claim: str, describe_hint: str
-) -> Iterator[Finding]:
+def _faults(volume: storage.PersistentVolume, *, has_node: bool) -> Iterator[_Fault]:
+    namespace, name = claim_of(volume)
+    node = volumes.node_of(volume)
+    annotations = volume.metadata.annotations
+    is_mirrored = volumes.is_mirrored(volume)
+    claim = f"claim {namespace}/{name}"
+    if snapshots.is_snapshot_volume(volume):
+        claim = f"VolumeSnapshot data {volume.metadata.name}"
+    # `missing_data` has the claims of other volumes whose node or folder is gone.
+    if is_mirrored and not has_node and claim_name(volume):
+        restore = missing_data.restore_command(namespace, name)
+        remedy = f"unless it has a copy on another node, run {restore}"
+        yield "lost", f"{claim} was on node {node}, which no longer exists", remedy
+    is_missing_data = missing_data.lacks_folder(volume) and claim_name(volume) and not is_mirrored
+    if (why := annotations.get(FAILURE)) and not is_missing_data:
+        yield "unavailable", f"node {node} cannot provide {claim}: {why}", ""
+    if why := annotations.get(snapshots.COPY_PROBLEM):
+        yield "source", f"{claim} cannot be copied from its source: {why}", ""
+    try:
+        copies = read_copies(volume)
+    except BadRequest as error:
+        yield "record", error.message, "undo the change to that annotation"
+        return
+    if volume.spec.claimRef.uid == UNCONFIRMED:
+        remedy = (
+            f"to give it to the next claim of that name, run {missing_data.confirm_command(volume)}. If you "
+            f"do not need it, run `orchestra delete pv {volume.metadata.name}`"
+        )
+        yield "unconfirmed", f"node {node} has the data of an earlier cluster's {claim}", remedy
+    if notice := annotations.get(FOUND):
+        remedy = f"check its data; then run `orchestra annotate pv {volume.metadata.name} {FOUND}-`"
+        yield "found", f"{claim}: {notice[0].lower()}{notice[1:]}", remedy
+    if is_mirrored:
+        yield from _redundancy_faults(volume, claim)
+    if copies.problem:
+        yield "copies", f"{claim} is not being copied: {copies.problem}", ""
+    if why := annotations.get(NO_FAILOVER):
+        yield "failover", f"{claim} cannot fail over: {why}", ""
+
+
+def _redundancy_faults(volume: storage.PersistentVolume, claim: str) -> Iterator[_Fault]:
     from orchestra.objects.volumes import drbd
     from orchestra.objects.volumes.drbd_readiness import record_of
 
@@ -73,58 +115,14 @@ def _redundancy_findings(
     # A new volume has no data to lose while its nodes connect.
     if why and not (is_starting and not record_of(volume).is_formatted):
         is_recovering = why.startswith((drbd.CONNECTING, drbd.RESYNCHRONIZING))
-        remedy = (
-            f"keep node {volumes.node_of(volume)} running until that is done"
-            if is_recovering
-            else describe_hint
-        )
-        yield Finding(f"{claim} is not redundant: {why}", remedy, is_fatal=False)
+        remedy = f"keep node {volumes.node_of(volume)} running until that is done" if is_recovering else ""
+        yield "redundancy", f"{claim} is not redundant: {why}", remedy
     for node in volumes.listed_nodes(volume, drbd.OVERWRITTEN_ON):
         folder = f"{volumes.home_of(volume)}/{drbd.OVERWRITTEN_FOLDER}"
         place = folder if folder.startswith("/") else f"{folder} in its data directory"
-        yield Finding(
+        yield (
+            f"overwritten/{node}",
             f"the two copies of {claim} differed, and node {node} keeps its overwritten data in {place}",
             'check the files as in "When the copies differ" in docs/how-to/mirrored-volumes.md, '
             "and then delete that folder",
-            is_fatal=False,
         )
-
-
-def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
-    namespace, name = claim_of(volume)
-    annotations = volume.metadata.annotations
-    claim = f"claim {namespace}/{name}"
-    describe_hint = f"see `orchestra describe pvc -n {namespace} {name}`"
-    if snapshots.is_snapshot_volume(volume):
-        claim = f"VolumeSnapshot data {volume.metadata.name}"
-        describe_hint = f"see `orchestra describe pv {volume.metadata.name}`"
-    if why := annotations.get(snapshots.COPY_PROBLEM):
-        yield Finding(f"{claim} cannot be copied from its source: {why}", describe_hint, is_fatal=False)
-    try:
-        copies = read_copies(volume)
-    except BadRequest as error:
-        yield Finding(error.message, "undo the change to that annotation", is_fatal=False)
-        return
-    # The claim of a plain volume has a finding of its own for a missing folder.
-    is_told = missing_data.lacks_folder(volume) and volume.status.phase == "Bound"
-    why = annotations.get(FAILURE, "")
-    if why and (not is_told or volumes.is_mirrored(volume) or snapshots.is_snapshot_volume(volume)):
-        yield Finding(
-            f"node {volumes.node_of(volume)} cannot provide {claim}: {why}", describe_hint, is_fatal=False
-        )
-    if volume.spec.claimRef.uid == UNCONFIRMED:
-        problem = f"node {volumes.node_of(volume)} has the data of an earlier cluster's {claim}"
-        remedy = (
-            f"to give it to the next claim of that name, run {missing_data.confirm_command(volume)}. If you "
-            f"do not need it, run `orchestra delete pv {volume.metadata.name}`"
-        )
-        yield Finding(problem, remedy, is_fatal=False)
-    if notice := annotations.get(FOUND):
-        remedy = f"check its data; then run `orchestra annotate pv {volume.metadata.name} {FOUND}-`"
-        yield Finding(f"{claim}: {notice[0].lower()}{notice[1:]}", remedy, is_fatal=False)
-    if volumes.is_mirrored(volume):
-        yield from _redundancy_findings(volume, claim, describe_hint)
-    if copies.problem:
-        yield Finding(f"{claim} is not being copied: {copies.problem}", describe_hint, is_fatal=False)
-    if why := annotations.get(NO_FAILOVER):
-        yield Finding(f"{claim} cannot fail over: {why}", describe_hint, is_fatal=False)

@@ -9,11 +9,11 @@ from orchestra.control.scheduling.formatting import as_sentence
 from orchestra.features.ingress.control.away_routes import SharedKey, away_table, gateway_routes
 from orchestra.features.ingress.control.tls_secrets import CheckedCertificate, check_tls_secret
 from orchestra.features.ingress.model.https import PLACEHOLDER_HOST
-from orchestra.objects.findings.finding import Finding
 from orchestra.objects.generic.exposed import Route
 from orchestra.objects.kinds import INGRESS, NODE, ApiObject
 from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.nodes import is_marked_as_master
+from orchestra.objects.problems.problem import Problem, Severity
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
@@ -72,10 +72,10 @@ class AwayFeed:
         self._shared_keys[node] = reduced.shared_keys
         return updates
 
-    def findings(self, proxy_nodes: Container[str]) -> Iterator[Finding]:
+    def problems(self, proxy_nodes: Container[str]) -> Iterator[Problem]:
         for node, keys in sorted(self._shared_keys.items()):
             if node in proxy_nodes and self.is_restricted(node):
-                yield from {each.public_name: _finding(node, each) for each in sorted(keys)}.values()
+                yield from {each.public_name: _problem(node, each) for each in sorted(keys)}.values()
 
     def gateway_routes(self, table: Updates, namespace: str) -> Iterable[Route]:
         return gateway_routes((each.host for each in self._decoded(table).values()), namespace)
@@ -93,20 +93,19 @@ class AwayFeed:
     def _warn(self, node: str, shared: SharedKey) -> None:
         kind, namespace, name = shared.source.split("/", 2)
         ingress = self._informers.find(INGRESS, namespace, name) if kind == INGRESS.kind else None
-        message = as_sentence(str(_finding(node, shared)))
+        message = as_sentence(str(_problem(node, shared)))
         subjects: list[ApiObject | None] = [ingress, self._informers.find(NODE, "", node)]
         for about in filter(None, subjects):
             self._recorder.record(about, "Warning", "KeyStaysAtHome", message)
 
 
-def _finding(node: str, shared: SharedKey) -> Finding:
-    return Finding(
+def _problem(node: str, shared: SharedKey) -> Problem:
+    return Problem(
+        f"exposure/shared-key/{node}/{shared.public_name}",
+        Severity.PROBLEM,
         f"the public node {node} serves {shared.public_name} with a self-signed certificate, because the "
         f"private name {shared.private_name} has the same key",
         f"give one of them its own certificate, or run `orchestra label node {node} {HOME_LABEL}=true`",
-        is_fatal=False,
-        id=f"exposure/shared-key/{node}/{shared.public_name}",
-        is_outage=True,
     )
 
 

@@ -12,8 +12,6 @@ from orchestra.control.agents.requests.usage import UsageQueries
 from orchestra.features.mesh.control import findings, members, placement, switching
 from orchestra.features.mesh.control.assigner import SiteAssigner
 from orchestra.features.mesh.control.manager import MeshManager
-from orchestra.features.mesh.model.findings import doctor_findings
-from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.names import dns_subdomain, label_value
 from orchestra.objects.network import sites
@@ -98,11 +96,6 @@ async def status(assigner: SiteAssigner, queries: UsageQueries) -> pb.MeshStatus
             is_failure=True,
         )
     return answer
-
-
-async def problems(assigner: SiteAssigner, queries: UsageQueries) -> list[Finding]:
-    """Returns the findings of `status`, for the dashboard's overview."""
-    return doctor_findings(await status(assigner, queries))
 
 
 async def set_encryption(

@@ -10,13 +10,14 @@ from typing import Final
 
 from orchestra.features.mesh.control.members import is_on_master
 from orchestra.features.mesh.control.placement import Location, valid_endpoint
-from orchestra.features.mesh.model.findings import MEMBER_OFFLINE
 from orchestra.objects.network import sites
 from orchestra.objects.nodes import AGENT_LABELS
 from orchestra.pb import core
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb
 
+# The reason of a problem about the broken paths to a node that is not connected to the masters either.
+MEMBER_OFFLINE: Final = "MemberOffline"
 _FINDINGS_MAX: Final = 50
 _NAMES_MAX: Final = 3
 

@@ -24,9 +24,9 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.programs import ProgramSupply
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.network.sites import is_dns_name, is_public
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.problems.problem import abbreviate_names
 
 # How long the agents may take to find their paths, unless --timeout is shorter.
 _PATH_SECONDS: Final = 60.0

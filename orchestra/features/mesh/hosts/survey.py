@@ -15,7 +15,7 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.features.mesh.hosts import topology
-from orchestra.features.mesh.hosts.checks import implementation_findings
+from orchestra.features.mesh.hosts.checks import implementation_problems
 from orchestra.features.mesh.hosts.status import read_status
 from orchestra.features.mesh.hosts.topology import Answers, Probe, SurveyedHost, masters_at_other_sites
 from orchestra.hosts.doctor.purpose import MachinePurpose, RolePort
@@ -25,8 +25,8 @@ from orchestra.hosts.fleet.plans import PUBLIC_ADDRESS, Place
 from orchestra.hosts.fleet.preflight import run_probe
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.finding import Finding
 from orchestra.objects.network import sites
+from orchestra.objects.problems.problem import Problem
 
 _SSH_PORT: Final = 22
 _RESOLVE_SECONDS: Final = 5.0
@@ -52,7 +52,7 @@ async def survey_hosts(fleet: FleetOperation) -> Survey:
     needs_mesh = topology.needs_mesh(hosts, places)
     has_mesh = any(host.facts.is_in_mesh for host in hosts)
     requested = {host.purpose.flag(MASTER, "encryption") for host in hosts}
-    findings: dict[RemoteHost, list[Finding]] = {remote: [] for remote in remotes}
+    problems: dict[RemoteHost, list[Problem]] = {remote: [] for remote in remotes}
     if needs_mesh and await _is_encryption_off(fleet, requested):
         fleet.print_line(
             "warning: the hosts are at several sites, and the cluster's encryption is off, so they must "
@@ -60,16 +60,16 @@ async def survey_hosts(fleet: FleetOperation) -> Survey:
         )
         for remote, host in zip(remotes, hosts, strict=True):
             remote.place = Place(detected_address=host.detected_address)
-        return Survey(findings, remote_masters=remote_masters)
+        return Survey(problems, remote_masters=remote_masters)
     needs_mesh = needs_mesh or sites.ALL in requested
-    for index, finding in topology.site_findings(hosts, places, answers):
-        findings[remotes[index]].append(finding)
+    for index, problem in topology.site_problems(hosts, places, answers):
+        problems[remotes[index]].append(problem)
     for remote, host, place in zip(remotes, hosts, places, strict=True):
         remote.place = place
         if needs_mesh and host.is_member:
             # The fleet supplies wireguard-go.
-            findings[remote] += implementation_findings(host.facts, has_wireguard_go=True)
-    return Survey(findings, needs_mesh, needs_mesh or has_mesh or has_several_lans, remote_masters)
+            problems[remote] += implementation_problems(host.facts, has_wireguard_go=True)
+    return Survey(problems, needs_mesh, needs_mesh or has_mesh or has_several_lans, remote_masters)
 
 
 async def _is_encryption_off(fleet: FleetOperation, requested: set[str]) -> bool:
@@ -164,5 +164,5 @@ async def _send(
         await asyncio.gather(*map(identify, {probe.source for probe in probes}))
     finally:
         await asyncio.gather(*(run(index, "stop", None) for index in list(listening)))
-    # The order of the findings must not depend on which host was fastest.
+    # The order of the problems must not depend on which host was fastest.
     return {probe: answers[probe] for probe in probes if probe in answers}

@@ -18,8 +18,8 @@ from orchestra.hosts.doctor.firewalls import open_port_remedy
 from orchestra.hosts.doctor.purpose import WIREGUARD_PORT, MachinePurpose, RolePort
 from orchestra.hosts.fleet.plans import Place
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.network.sites import is_dns_name, is_public, network_with, parse_endpoint, public_host
+from orchestra.objects.problems.problem import Problem, Severity, abbreviate_names
 
 # How many LANs test each public address, and how many private LANs are tested by all others. This keeps the
 # number of probes linear in the number of hosts.
@@ -51,7 +51,7 @@ class SurveyedHost(NamedTuple):
 
     @property
     def is_new(self) -> bool:
-        """Whether the host lacks one of its roles. Only such a host is stopped by a fatal finding."""
+        """Whether the host lacks one of its roles. Only such a host is stopped by a fatal problem."""
         return bool(self.purpose.roles - self.purpose.installed)
 
     @property
@@ -253,24 +253,24 @@ def needs_mesh(hosts: Sequence[SurveyedHost], places: Sequence[Place]) -> bool:
     return len(labels) > 1 or len({place.site for _, place in members}) > 1
 
 
-def site_findings(
+def site_problems(
     hosts: Sequence[SurveyedHost], places: Sequence[Place], answers: Answers
-) -> Iterator[tuple[int, Finding]]:
+) -> Iterator[tuple[int, Problem]]:
     """Yields the problems that would leave hosts unconnected, each with the index of a host."""
     if len({place.site for place in places}) == 1:
         return
     new_hosts = [index for index, host in enumerate(hosts) if host.is_new]
-    for index, finding in (*_hub_findings(hosts, places, answers), *_master_findings(hosts, places)):
-        # An installed host keeps running whatever its findings are. The new hosts must not join then.
-        if finding.is_fatal and new_hosts and index not in new_hosts:
-            yield from ((each, finding) for each in new_hosts)
+    for index, problem in (*_hub_problems(hosts, places, answers), *_master_problems(hosts, places)):
+        # An installed host keeps running whatever its problems are. The new hosts must not join then.
+        if problem.is_fatal and new_hosts and index not in new_hosts:
+            yield from ((each, problem) for each in new_hosts)
         else:
-            yield index, finding
+            yield index, problem
 
 
-def _hub_findings(
+def _hub_problems(
     hosts: Sequence[SurveyedHost], places: Sequence[Place], answers: Answers
-) -> Iterator[tuple[int, Finding]]:
+) -> Iterator[tuple[int, Problem]]:
     """Yields the blocked WireGuard ports. They are fatal if they leave the sites unconnected."""
     members = [index for index, host in enumerate(hosts) if host.is_member]
     sites = {places[index].site for index in members}
@@ -291,18 +291,18 @@ def _hub_findings(
     ]
     components = _groups(len(hosts), links)
     is_split = len({components[site] for site in sites}) > 1
-    # An address that SSH has dialled at another port is probably a router's, and not worth a finding.
+    # An address that SSH has dialled at another port is probably a router's, and not worth a problem.
     certain = [index for index in failed if _has_certain_address(hosts[index], places[index])]
     likely = [index for index in failed if hosts[index].is_standard_port]
     blocked = (certain or likely) if is_split else certain
     for index in blocked:
-        yield index, _blocked_hub_finding(hosts, failed[index], is_fatal=is_split)
+        yield index, _blocked_hub_problem(hosts, failed[index], is_fatal=is_split)
     if is_split and not blocked:
         names = (
             abbreviate_names([hosts[at].name for at in members if places[at].site == site])
             for site in sorted(sites)
         )
-        problem = (
+        cause = (
             f"the hosts are at {len(sites)} sites ({'; '.join(names)}), and none of them can be reached from "
             "another site"
         )
@@ -311,27 +311,32 @@ def _hub_findings(
             "give that host a `public-address` in the inventory. If they share a private network, give them "
             "one `site`"
         )
-        yield members[0], Finding(problem, remedy, is_fatal=True)
+        yield members[0], Problem("machine/sites/no-public-host", Severity.FATAL, cause, remedy)
 
 
 def _has_certain_address(host: SurveyedHost, place: Place) -> bool:
     return bool(host.given_address or is_public(host.address) or place.detected_address)
 
 
-def _blocked_hub_finding(
+def _blocked_hub_problem(
     hosts: Sequence[SurveyedHost], probes: Sequence[Probe], *, is_fatal: bool
-) -> Finding:
+) -> Problem:
     target = hosts[probes[0].target]
     port = WIREGUARD_PORT._replace(number=probes[0].number)
     callers = abbreviate_names([hosts[probe.source].name for probe in probes])
-    problem = f"{callers} cannot reach {port} of {target.name} at {probes[0].address}, which {port.use} needs"
+    cause = f"{callers} cannot reach {port} of {target.name} at {probes[0].address}, which {port.use} needs"
     if not is_fatal:
-        problem += " for a direct path"
-    return Finding(problem, open_port_remedy(target.facts.firewalls, port, target.name), is_fatal)
+        cause += " for a direct path"
+    return Problem(
+        f"machine/firewall/{port.number}",
+        Severity.FATAL if is_fatal else Severity.WARNING,
+        cause,
+        open_port_remedy(target.facts.firewalls, port, target.name),
+    )
 
 
-def _master_findings(hosts: Sequence[SurveyedHost], places: Sequence[Place]) -> Iterator[tuple[int, Finding]]:
-    """Yields a finding for each host that is outside of the mesh, and needs it to or from a master."""
+def _master_problems(hosts: Sequence[SurveyedHost], places: Sequence[Place]) -> Iterator[tuple[int, Problem]]:
+    """Yields a problem for each host that is outside of the mesh, and needs it to or from a master."""
     masters = [index for index, host in enumerate(hosts) if MASTER in host.purpose.roles]
 
     def is_reached(master: int, source: int) -> bool:
@@ -344,11 +349,9 @@ def _master_findings(hosts: Sequence[SurveyedHost], places: Sequence[Place]) -> 
         unreachable = [hosts[at].name for at in masters if at != index and not is_reached(at, index)]
         callers = [each.name for at, each in enumerate(hosts) if at != index and not is_reached(index, at)]
         if unreachable:
-            problem = (
-                f"{host.name} reaches the master of {abbreviate_names(unreachable)} only through the mesh"
-            )
+            cause = f"{host.name} reaches the master of {abbreviate_names(unreachable)} only through the mesh"
         elif callers and index in masters:
-            problem = (
+            cause = (
                 f"the master of {host.name} is reached by {abbreviate_names(callers)} only through the mesh"
             )
         else:
@@ -359,7 +362,15 @@ def _master_findings(hosts: Sequence[SurveyedHost], places: Sequence[Place]) -> 
             remedy = (
                 f"give {host.name} the role agent too; `orchestra cordon {host.name}` then keeps pods off it"
             )
-        yield index, Finding(f"{problem}, which only an agent with a pod network runs", remedy, is_fatal=True)
+        yield (
+            index,
+            Problem(
+                "machine/sites/master-without-agent",
+                Severity.FATAL,
+                f"{cause}, which only an agent with a pod network runs",
+                remedy,
+            ),
+        )
 
 
 def masters_at_other_sites(hosts: Sequence[SurveyedHost], places: Sequence[Place]) -> list[str]:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from orchestra.base.errors import ApiError, Forbidden, NotSupported
 from orchestra.cli.session import Session
 from orchestra.client import Client
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem, Severity
 from orchestra.pb.access_v1_pb2 import SignInStatus
 
 
@@ -40,7 +40,7 @@ async def fetch_statuses(session: Session) -> tuple[list[SignInStatus], list[str
     return statuses, [f"master {name} ({why})" for name, why in sorted(silent.items()) if name != own.master]
 
 
-def sign_in_findings(statuses: Sequence[SignInStatus]) -> list[Finding]:
+def sign_in_problems(statuses: Sequence[SignInStatus]) -> list[Problem]:
     """Returns the problems in the masters' statuses. A problem of several masters is listed once."""
     # The masters' names, by the issuer, the problem and whether the provider is reachable.
     failures: dict[tuple[str, str, bool], list[str]] = {}
@@ -49,25 +49,25 @@ def sign_in_findings(statuses: Sequence[SignInStatus]) -> list[Finding]:
             if provider.problem:
                 key = (provider.issuer, provider.problem, provider.is_reachable)
                 failures.setdefault(key, []).append(status.master)
-    findings = []
-    for (issuer, problem, is_reachable), masters in failures.items():
+    problems = []
+    for (issuer, cause, is_reachable), masters in failures.items():
         if is_reachable:
-            text = f"nobody can sign in with {issuer}: {problem}"
+            text = f"nobody can sign in with {issuer}: {cause}"
             remedy = "compare the client's settings at the provider with `orchestra sign-in status`"
         else:
-            text = f"{_named(masters)} cannot use the sign-in provider {issuer}: {problem}"
+            text = f"{_named(masters)} cannot use the sign-in provider {issuer}: {cause}"
             remedy = (
                 "check that the provider runs, and the masters' DNS, firewall and CA certificates. "
                 "Credentials from `orchestra user create` keep working"
             )
-        findings.append(Finding(text, remedy, is_fatal=True))
+        problems.append(Problem("sign-in/provider", Severity.FATAL, text, remedy))
     for issuer in sorted({provider.issuer for status in statuses for provider in status.providers}):
         lacking = [each.master for each in statuses if issuer not in (one.issuer for one in each.providers)]
         if lacking:
             text = f"tokens of {issuer} are refused by {_named(lacking)}, and accepted by the other masters"
             remedy = "give all masters the same --oidc-* flags or --authentication-config"
-            findings.append(Finding(text, remedy, is_fatal=True))
-    return findings
+            problems.append(Problem("sign-in/flags", Severity.FATAL, text, remedy))
+    return problems
 
 
 def _named(masters: Sequence[str]) -> str:

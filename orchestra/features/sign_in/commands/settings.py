@@ -15,7 +15,7 @@ from orchestra.cli.flags import Flag
 from orchestra.cli.printing.tabs import align
 from orchestra.cli.session import Session
 from orchestra.client.credentials import read_text
-from orchestra.features.sign_in.commands.checks import fetch_statuses, sign_in_findings
+from orchestra.features.sign_in.commands.checks import fetch_statuses, sign_in_problems
 from orchestra.features.sign_in.commands.flows import DEFAULT_PORTS, redirect_uri
 from orchestra.features.sign_in.commands.pins import pin_of
 from orchestra.features.sign_in.model.dashboard import CALLBACK_PATH, DASHBOARD_KEY, dashboard_url
@@ -99,17 +99,17 @@ async def _status(session: Session) -> int:
         return 0
     await _describe(session, status)
     session.print_line("")
-    findings = sign_in_findings(statuses)
-    for finding in findings:
-        session.print_line(f"Problem: {finding.problem}\n  To fix it: {finding.remedy}")
-    if not findings:
+    problems = sign_in_problems(statuses)
+    for problem in problems:
+        session.print_line(f"Problem: {problem.cause}\n  To fix it: {problem.remedy}")
+    if not problems:
         names = ", ".join(sorted(each.master for each in statuses))
         session.print_line(
             f"No problem found (checked from {names}). Redirect URIs are tested only by a login."
         )
     for master in silent_masters:
         session.warn(f"warning: not checked: {master}")
-    return 1 if findings else 0
+    return 1 if problems else 0
 
 
 def _provider_lines(provider: SignInStatus.Provider) -> list[str]:

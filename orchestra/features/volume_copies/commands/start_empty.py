@@ -7,8 +7,8 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.session import Session
 from orchestra.client.waiting.missing_data import release_claim, release_folders
-from orchestra.objects.findings import missing_data
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.problems import missing_data
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.pb import storage

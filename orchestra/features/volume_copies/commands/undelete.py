@@ -7,8 +7,8 @@ from typing import Final
 from orchestra.base.errors import AlreadyExists, OrchestraError
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import wait_until_deleted, watch_object_until
-from orchestra.objects.findings.deleted_claims import UNDELETE
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.problems.deleted_claims import UNDELETE
 from orchestra.pb import meta, storage
 
 _WAIT_SECONDS: Final = 60

@@ -17,10 +17,10 @@ from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.features.volume_copies.tasks.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.objects import volumes
-from orchestra.objects.findings.deleted_claims import is_doomed, undelete_command
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.printers.storage import storage_size_text
+from orchestra.objects.problems.deleted_claims import is_doomed, undelete_command
 from orchestra.objects.volumes import drbd, links, snapshots
 from orchestra.objects.volumes.copies import (
     CONVERT,

@@ -35,7 +35,7 @@ from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.source import ReleaseSource
 from orchestra.images.workspace import BuildWorkspace
 from orchestra.locked import LIBRARIES_FILE, RE2, has_binary_builds, rows
-from orchestra.objects.findings.finding import abbreviate_names
+from orchestra.objects.problems.problem import abbreviate_names
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
 # The requirements, by name, that have wheels only if `has_binary_builds`. The second is 0.7.0's.

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.objects.findings.missing_data import BACKUP_UNKNOWN
+from orchestra.objects.problems.missing_data import BACKUP_UNKNOWN
 from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.folder_records import NAMES_MAX, RECORDS, START_EMPTY, Contents, FolderRecord

@@ -8,11 +8,11 @@ import pytest
 from orchestra.base.errors import UsageError
 from orchestra.cli.daemons.master_question import is_on_own_lan
 from orchestra.features.mesh.hosts import topology
-from orchestra.features.mesh.hosts.checks import implementation_findings, mesh_firewall_findings
+from orchestra.features.mesh.hosts.checks import implementation_problems, mesh_firewall_problems
 from orchestra.features.mesh.hosts.status import pair_that_needs, path_problems
 from orchestra.features.mesh.hosts.topology import SurveyedHost, masters_at_other_sites
 from orchestra.features.mesh.model import invitations
-from orchestra.hosts.doctor.between_hosts import ExaminedHost, between_hosts_findings, paths_to_probe
+from orchestra.hosts.doctor.between_hosts import ExaminedHost, between_hosts_problems, paths_to_probe
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import find_dropping_chains
 from orchestra.hosts.doctor.purpose import WIREGUARD_PORT, MachinePurpose
@@ -59,7 +59,7 @@ def survey(*hosts, is_blocked=lambda probe: False, is_routed=False):
             seen = hosts[probe.source].address if is_routed else ""
         answers[probe] = "" if is_blocked(probe) else seen
     places = topology.locate(hosts, lans, answers)
-    return places, {hosts[at].name: each for at, each in topology.site_findings(hosts, places, answers)}
+    return places, {hosts[at].name: each for at, each in topology.site_problems(hosts, places, answers)}
 
 
 def test_one_lan_needs_no_probe_also_if_its_router_is_unknown():
@@ -151,7 +151,7 @@ def test_a_forwarded_ssh_port_is_no_public_address_and_equal_addresses_overlap()
         ExaminedHost(each.name, each.address, each.facts, each.purpose, place.site, place.master_address)
         for each, place in zip(hosts, places, strict=True)
     ]
-    assert list(between_hosts_findings(examined)) == []
+    assert list(between_hosts_problems(examined)) == []
     assert {path.address(examined) for path in paths_to_probe(examined)} == {PUBLIC}
 
 
@@ -251,17 +251,17 @@ def test_the_machine_checks_know_wireguard():
     def problems(has_wireguard_go=False, **facts):
         return [
             each.remedy
-            for each in implementation_findings(MachineFacts(**facts), has_wireguard_go=has_wireguard_go)
+            for each in implementation_problems(MachineFacts(**facts), has_wireguard_go=has_wireguard_go)
         ]
 
     assert problems(has_kernel_wireguard=True) == problems(True, has_tun=True) == []
     assert "modprobe tun" in problems(True)[0]
     assert "install -y wireguard-go" in problems(has_tun=True, programs=frozenset(["apt-get"]))[0]
     rules = ["*filter", ":INPUT DROP [0:0]", "-A INPUT -j ufw-before-input"]
-    (closed,) = mesh_firewall_findings(MachineFacts(firewalls=find_dropping_chains([], rules)))
+    (closed,) = mesh_firewall_problems(MachineFacts(firewalls=find_dropping_chains([], rules)))
     assert "ufw allow 7072/udp" in closed.remedy
     opened = find_dropping_chains([], [*rules, "-A INPUT -p udp --dport 7072 -j ACCEPT"])
-    assert list(mesh_firewall_findings(MachineFacts(firewalls=opened))) == []
+    assert list(mesh_firewall_problems(MachineFacts(firewalls=opened))) == []
 
 
 def test_an_invitation_survives_line_breaks_and_not_damage():

@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.control.controllers.storage.plans.claims import ClaimObserved, new_volume, plan_claim
 from orchestra.control.controllers.storage.plans.volumes import plan_volume
-from orchestra.features.diagnosis.model.volumes import volume_findings
+from orchestra.features.diagnosis.model.volumes import volume_problems
 from orchestra.features.volume_copies.control.snapshots.content_plans import (
     CONTENT_PROTECTION,
     ContentObserved,
@@ -148,9 +148,9 @@ def test_no_claim_is_bound_to_a_snapshot_volume_that_was_recovered_without_a_uid
 
 def test_doctor_reports_a_copy_that_keeps_failing():
     volume = snapshot_volume()
-    assert not list(volume_findings([volume]))
+    assert not list(volume_problems(volume))
     volume.metadata.annotations[snapshots.COPY_PROBLEM] = "no room"
-    (finding,) = volume_findings([volume])
+    (finding,) = volume_problems(volume)
     assert "snapshot-uid-s cannot be copied from its source: no room" in str(finding)
 
 

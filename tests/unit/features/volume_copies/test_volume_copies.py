@@ -19,7 +19,7 @@ from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.features.backups.api.folder_copies import delete_pods
-from orchestra.features.diagnosis.model.volumes import volume_findings
+from orchestra.features.diagnosis.model.volumes import volume_problems
 from orchestra.features.maintenance.control.drains import Drainer
 from orchestra.features.volume_copies.control.volume_copies import VolumeCopiesReconciler
 from orchestra.informers import Informers
@@ -247,7 +247,7 @@ async def test_no_failover_follows_a_planned_stop_without_a_last_copy(site, stop
         await site.lead(("n2", "n3"))
     await site.crash("a")
     assert await site.places("a") == {"n1"}
-    (finding,) = (each for each in volume_findings([await site.volume("a")]) if "fail over" in each.problem)
+    (finding,) = (each for each in volume_problems(await site.volume("a")) if "fail over" in each.problem)
     assert "stopped in good order" in finding.problem
 
     site.refusals = {}

@@ -1,17 +1,17 @@
 """What the doctor says of routes and network policies."""
 
-from orchestra.features.ingress.hosts.checks import proxy_findings
+from orchestra.features.ingress.hosts.checks import proxy_problems
 from orchestra.hosts.doctor import edge
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.doctor.firewalls import find_dropping_chains, kubelet_port_findings
+from orchestra.hosts.doctor.firewalls import find_dropping_chains, kubelet_port_problems
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.pb import core
 
 
-def problems(findings):
-    found = list(findings)
+def problems(problems):
+    found = list(problems)
     assert not any(each.is_fatal for each in found)
-    return [each.problem for each in found]
+    return [each.cause for each in found]
 
 
 def node(name, **conditions):
@@ -30,11 +30,11 @@ def test_another_program_or_a_firewall_has_the_web_ports():
         chain = ["table inet mine {", "chain in {", "type filter hook input priority 0; policy drop;", *rules]
         return [
             each.remedy
-            for each in edge.web_port_findings(MachineFacts(firewalls=find_dropping_chains(chain, [])))
+            for each in edge.web_port_problems(MachineFacts(firewalls=find_dropping_chains(chain, [])))
         ]
 
     ports = {("tcp", 80): "nginx (pid 7)", ("tcp", 443): "haproxy (pid 8)"}
-    assert problems(edge.web_port_findings(MachineFacts(ports=ports))) == [
+    assert problems(edge.web_port_problems(MachineFacts(ports=ports))) == [
         "nginx (pid 7) has TCP port 80, which the proxy of routes needs"
     ]
     assert closed("tcp dport { 22, 80, 400-500 } accept") == []
@@ -46,7 +46,7 @@ def test_another_program_or_a_firewall_has_the_web_ports():
 def test_a_firewall_keeps_scrapers_from_the_kubelets_port():
     def remedies(*rules):
         chains = find_dropping_chains([], [":INPUT DROP [0:0]", *rules])
-        return [each.remedy for each in kubelet_port_findings(chains, MachinePurpose().kubelet_port)]
+        return [each.remedy for each in kubelet_port_problems(chains, MachinePurpose().kubelet_port)]
 
     assert remedies() == [
         "open it on this host to the ADDRESS of each machine that needs it: "
@@ -62,10 +62,10 @@ def test_only_a_fault_of_a_proxy_that_lasts_is_reported():
         event(1, "gone", "ProxyFailed"),
     ]
     events += [event(2, name, "ProxyFailed") for name in "bc"]
-    assert problems(proxy_findings([node(name) for name in "abc"], events)) == ["b fails (and c too)"]
+    assert problems(proxy_problems([node(name) for name in "abc"], events)) == ["b fails (and c too)"]
 
 
 def test_nodes_that_cannot_enforce_policies():
     nodes = [node("a", PoliciesEnforced="True"), node("old"), node("away", Ready="Unknown")]
-    (problem,) = problems(edge.policy_findings(nodes))
+    (problem,) = problems(edge.policy_problems(nodes))
     assert problem.startswith("network policies are not enforced on old (old: no agent has reported")

@@ -12,15 +12,15 @@ from orchestra.features.diagnosis.model import cluster
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
     ProbePath,
-    between_hosts_findings,
-    blocked_port_findings,
+    between_hosts_problems,
+    blocked_port_problems,
     paths_to_probe,
 )
 from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts, parse_facts
 from orchestra.hosts.doctor.firewalls import closed_ports_advice, find_dropping_chains
-from orchestra.hosts.doctor.host import host_findings
+from orchestra.hosts.doctor.host import host_problems
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
-from orchestra.hosts.fleet.preflight import installation_findings
+from orchestra.hosts.fleet.preflight import installation_problems
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.pb import agent_v1_pb2, core
 
@@ -107,7 +107,7 @@ def test_a_strange_answer_is_an_error(output: str) -> None:
     ],
 )
 def test_what_is_a_fault_depends_on_the_purpose(lines: str, purpose: MachinePurpose, words: str) -> None:
-    assert [words in str(each) for each in host_findings(read(lines), purpose)] == [True] * bool(words)
+    assert [words in str(each) for each in host_problems(read(lines), purpose)] == [True] * bool(words)
 
 
 def test_firewalld_rejects_by_its_last_rule() -> None:
@@ -123,7 +123,7 @@ def test_firewalld_rejects_by_its_last_rule() -> None:
 @given(st.lists(st.tuples(st.floats(0, 100), st.floats(0, 100)), min_size=1, max_size=6))
 def test_slow_answers_do_not_make_a_clock_wrong(delays) -> None:
     clocks = [read("", int(there), 0, there + back).clock for there, back in delays]
-    assert not list(between_hosts_findings([peer(at, clock=clock) for at, clock in enumerate(clocks)]))
+    assert not list(between_hosts_problems([peer(at, clock=clock) for at, clock in enumerate(clocks)]))
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_slow_answers_do_not_make_a_clock_wrong(delays) -> None:
 )
 def test_the_clock_that_differs_from_most_is_wrong(seconds: list[int], wrong: list[int]) -> None:
     peers = [peer(at, clock=ClockOffset(each, each + 1)) for at, each in enumerate(seconds)]
-    assert [at for at, _ in between_hosts_findings(peers)] == wrong
+    assert [at for at, _ in between_hosts_problems(peers)] == wrong
 
 
 def test_paths_grow_with_the_hosts_and_reach_each() -> None:
@@ -152,7 +152,7 @@ def test_a_blocked_tunnel_is_fatal_where_it_is_used(network: str, flag: str, is_
         peer(2, networks=(IPv4Network(network),)),
     ]
     assert [
-        (at, each.is_fatal) for at, each in blocked_port_findings(peers, [ProbePath(0, 1, VXLAN_PORT)])
+        (at, each.is_fatal) for at, each in blocked_port_problems(peers, [ProbePath(0, 1, VXLAN_PORT)])
     ] == [(1, is_fatal)]
 
 
@@ -160,26 +160,26 @@ def test_ports_that_a_firewall_rule_closes_are_shown_with_a_remedy() -> None:
     node = core.Node(metadata={"name": "n"}, status={"conditions": [{"type": "Ready", "status": "True"}]})
     closed = core.NodeCondition(type="PortsClosed", status="True", message="port 443/tcp is closed")
     update_report(node, agent_v1_pb2.NodeReport(conditions=[closed]))
-    (finding,) = cluster.node_findings([node])
-    assert closed.message in finding.problem
-    assert "-j ACCEPT" in finding.remedy
-    assert not finding.is_quiet
+    (problem,) = cluster.node_problems([node])
+    assert closed.message in problem.cause
+    assert "-j ACCEPT" in problem.remedy
+    assert not problem.is_quiet
     update_report(node, agent_v1_pb2.NodeReport())
-    assert not list(cluster.node_findings([node]))
+    assert not list(cluster.node_problems([node]))
 
 
-def test_nodes_with_one_fault_share_a_finding() -> None:
+def test_nodes_with_one_fault_share_a_problem() -> None:
     nodes = [core.Node(metadata={"name": f"n{at}"}) for at in range(9)]
     for node in nodes[1:]:
         node.status.nodeInfo.machineID = "same"
         node.status.conditions.add(type="Ready", status="True")
         node.status.conditions.add(type="DiskPressure", status="True")
-    assert [(each.problem, each.is_fatal) for each in cluster.node_findings(nodes)] == [
+    assert [(each.cause, each.is_fatal) for each in cluster.node_problems(nodes)] == [
         ("node n0 is not ready", False),
         ("disk space is short on n1, n2, n3, n4 and 4 more", False),
     ]
     nodes[1].status.nodeInfo.bootID = "another"
-    assert "one machine id" in list(cluster.node_findings(nodes))[-1].problem
+    assert "one machine id" in list(cluster.node_problems(nodes))[-1].cause
 
 
 @pytest.mark.parametrize(
@@ -188,7 +188,7 @@ def test_nodes_with_one_fault_share_a_finding() -> None:
 )
 def test_python_is_a_fault_only_where_none_can_be_brought(arch: str, version: tuple, faults: int) -> None:
     host = peer(1, user_arch=arch, python_version=version, libc="glibc", libc_version=(2, 31))
-    assert [each.remedy for each in installation_findings(host)] == [
+    assert [each.remedy for each in installation_problems(host)] == [
         "install Python 3.11 or newer on the host"
     ] * faults
 
@@ -217,11 +217,11 @@ def test_the_closed_ports_of_a_cluster_are_named_with_their_command(table, comma
     assert "7070" not in advice
     assert "7071" not in closed_ports_advice(firewalls, NODE)[0]
     hosts = [peer(1), peer(2, firewalls=firewalls)]
-    ((_, finding),) = blocked_port_findings(hosts, [ProbePath(0, 1, VXLAN_PORT)])
-    assert bool(finding.fix) == has_fix
+    ((_, problem),) = blocked_port_problems(hosts, [ProbePath(0, 1, VXLAN_PORT)])
+    assert bool(problem.fix) == has_fix
 
 
 @pytest.mark.parametrize(("version", "count"), [("0.9.8", 1), ("1.0.2", 0)])
 def test_an_old_nft_is_named(version, count):
-    found = host_findings(read(f"nft nftables v{version} (E.D.S.)"), NODE)
-    assert sum(f"nft {version} is too old" in each.problem for each in found) == count
+    found = host_problems(read(f"nft nftables v{version} (E.D.S.)"), NODE)
+    assert sum(f"nft {version} is too old" in each.cause for each in found) == count

@@ -7,8 +7,8 @@ import pytest
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
     ProbePath,
-    blocked_port_findings,
-    public_port_findings,
+    blocked_port_problems,
+    public_port_problems,
 )
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewall_rules import Computer, parse_record, record_text, wanted_record
@@ -74,8 +74,8 @@ def test_another_site_gets_no_tunnel_and_no_address_of_this_site():
 def test_a_port_is_not_opened_for_a_site_whose_address_is_unknown():
     vm = host("vm", "203.0.113.5", firewalls=find_dropping_chains([], UFW))._replace(master_address="vm")
     hosts = [host("pi", "10.0.0.2", site=1), vm]
-    ((_, finding),) = blocked_port_findings(hosts, [ProbePath(0, 1, vm.purpose.peer_port)])
-    assert (finding.is_fatal, finding.fix) == (True, "")
+    ((_, problem),) = blocked_port_problems(hosts, [ProbePath(0, 1, vm.purpose.peer_port)])
+    assert (problem.is_fatal, problem.fix) == (True, "")
 
 
 def test_a_record_is_read_as_it_was_written():
@@ -96,5 +96,5 @@ def test_a_record_is_read_as_it_was_written():
 )
 def test_an_internal_port_that_is_open_to_everybody_is_named(rule, is_public):
     firewalls = find_dropping_chains([], [*UFW, f"-A ufw-user-input {rule}"])
-    found = public_port_findings([host("a", "10.0.0.1", firewalls=firewalls), host("b", "10.0.0.2")])
+    found = public_port_problems([host("a", "10.0.0.1", firewalls=firewalls), host("b", "10.0.0.2")])
     assert ["`ufw delete allow 7071/tcp`" in each.remedy for _, each in found] == [True] * is_public

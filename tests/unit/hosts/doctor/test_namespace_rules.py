@@ -1,9 +1,9 @@
-"""Each cause of denied namespaces has its own remedy, which `up` and the cluster's findings repeat."""
+"""Each cause of denied namespaces has its own remedy, which `up` and the cluster's problems repeat."""
 
 import pytest
 
 from orchestra.base.system.namespace_rules import NamespaceRules, explain_denial
-from orchestra.features.diagnosis.model.cluster import node_findings
+from orchestra.features.diagnosis.model.nodes import node_problems
 from orchestra.hosts.local.node_limitations import limitation_warnings
 from orchestra.objects.pods.isolation import NO_IMAGES_LABEL, USER_LABEL
 from orchestra.pb import core
@@ -38,6 +38,6 @@ def test_the_remedy_fits_the_cause(rules: NamespaceRules, remedy: str) -> None:
     )
     (warning,) = limitation_warnings([node])
     assert warning.startswith(f"containers with an image will not start, because {denial}.")
-    (finding,) = node_findings([node])
-    assert finding.problem == f"containers with an image do not start on n1: {denial.cause}"
-    assert (finding.remedy, finding.is_quiet) == (denial.remedy, False)
+    (problem,) = node_problems([node])
+    assert problem.cause == f"containers with an image do not start on n1: {denial.cause}"
+    assert (problem.remedy, problem.is_quiet) == (denial.remedy, False)

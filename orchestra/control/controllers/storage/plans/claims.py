@@ -24,7 +24,7 @@ from orchestra.control.controllers.storage.plans.volumes import (
 )
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
-from orchestra.objects.findings import deleted_claims
+from orchestra.objects.problems import deleted_claims
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import csi, matching, snapshots
 from orchestra.objects.volumes.drbd_support import why_no_pair, why_unsupported

@@ -6,8 +6,8 @@ from typing import Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
-from orchestra.objects.findings import missing_data
-from orchestra.objects.findings.missing_data import GoodBackup
+from orchestra.objects.problems import missing_data
+from orchestra.objects.problems.missing_data import GoodBackup
 from orchestra.objects.volumes import matching
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.folder_records import FolderRecord
@@ -52,7 +52,7 @@ def lost_volume_text(
     try:
         copies = [each for each in read_copies(volume).all() if each.node != node]
     except BadRequest:
-        # The volume's own finding reports the damaged record.
+        # The volume's own problem reports the damaged record.
         copies = []
     kept = ""
     if newest := max(copies, key=lambda each: each.time, default=None):

@@ -22,8 +22,8 @@ from orchestra.features.backups.model.backup_choices import (
     set_choices,
 )
 from orchestra.features.backups.model.inventory import data_sources
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.kinds import CONFIG_MAP, NAMESPACE
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.objects.volumes.backups import DataSource
 from orchestra.objects.volumes.host_paths import can_hold_data, is_system_path, is_within
 from orchestra.objects.volumes.project_paths import project_paths

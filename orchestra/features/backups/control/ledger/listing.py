@@ -13,8 +13,8 @@ from orchestra.features.backups.control.ledger.problems import (
 from orchestra.features.backups.control.plan import Backup
 from orchestra.features.backups.control.settings import BackupSettings
 from orchestra.features.backups.model.claim_sources import UNREADABLE
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.printers.ages import human_duration
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.objects.volumes.backups import DataSource
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, Source, SourceReport
 

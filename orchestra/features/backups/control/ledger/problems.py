@@ -14,9 +14,9 @@ from orchestra.features.backups.control.ledger.entries import (
 )
 from orchestra.features.backups.control.ledger.mounts import looks_mistyped, looks_unmounted
 from orchestra.features.backups.control.plan import Backup
-from orchestra.objects.findings import missing_data
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.printers.ages import human_duration
+from orchestra.objects.problems import missing_data
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.objects.schedules import Schedule
 from orchestra.pb.ledger_v1_pb2 import Activity, Destination, Ledger, Problem, Source
 

@@ -14,7 +14,7 @@ from typing import Final
 from orchestra.features.backups.control.destinations import LocalFolder
 from orchestra.features.backups.control.restic.repository import Repository
 from orchestra.features.backups.restic import FILE_BYTES_MAX
-from orchestra.objects.findings.finding import abbreviate_names
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.pb.ledger_v1_pb2 import Source
 
 # All files are read once in this time, as far as the limits for one repository and backup allow.

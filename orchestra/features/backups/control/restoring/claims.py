@@ -20,8 +20,6 @@ from orchestra.features.backups.control.stored_objects import StoredObjects
 from orchestra.features.volume_copies.tasks.claim_filling import annotate, fill, provision
 from orchestra.features.volume_copies.tasks.volume_tasks import ClaimedVolume
 from orchestra.objects import volumes
-from orchestra.objects.findings import missing_data
-from orchestra.objects.findings.deleted_claims import ends_with_claim, held_claims
 from orchestra.objects.kinds import (
     JOB,
     NAMESPACE,
@@ -31,6 +29,8 @@ from orchestra.objects.kinds import (
     STORAGE_CLASS,
 )
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.problems import missing_data
+from orchestra.objects.problems.deleted_claims import ends_with_claim, held_claims
 from orchestra.objects.volumes import links
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.objects.workloads.replacements import job_name_of, why_needs_force

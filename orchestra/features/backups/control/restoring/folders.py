@@ -13,7 +13,7 @@ from orchestra.features.backups.control.restoring.files import check_restic, ope
 from orchestra.features.backups.control.restoring.request import Restore
 from orchestra.features.backups.control.restoring.sources import SavedSources, full_copy, warn_of_flaws
 from orchestra.features.backups.control.restoring.workloads import Relocation
-from orchestra.objects.findings.missing_data import in_use_remedy
+from orchestra.objects.problems.missing_data import in_use_remedy
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra.pb.backups_v1_pb2 import HasVolumeResponse, VolumeInput

@@ -13,7 +13,7 @@ from orchestra.features.backups.control.restoring.files import LocalBackup
 from orchestra.features.registry.api.disk import FOLDER, RegistryDisk
 from orchestra.features.registry.api.errors import RegistryApiError
 from orchestra.images.records import BACKUP_ITEM_PREFIX
-from orchestra.objects.findings.finding import abbreviate_names
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError

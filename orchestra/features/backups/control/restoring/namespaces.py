@@ -29,7 +29,6 @@ from orchestra.objects import volumes
 from orchestra.objects.exposure.nodes import place_of
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.exposure.scopes import scope_of_cluster
-from orchestra.objects.findings.missing_data import start_empty_advice
 from orchestra.objects.kinds import (
     CLUSTER_ROLE_BINDING,
     CUSTOM_RESOURCE_DEFINITION,
@@ -43,6 +42,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.kinds.served import CustomKind
 from orchestra.objects.network.ranges import KUBERNETES, service_networks
+from orchestra.objects.problems.missing_data import start_empty_advice
 from orchestra.objects.volumes import AWAITS_DATA, RESTORING
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb import core, storage

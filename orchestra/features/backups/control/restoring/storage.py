@@ -19,8 +19,8 @@ from orchestra.features.backups.model.claim_sources import is_mounted_storage
 from orchestra.features.volume_copies.tasks.claim_filling import annotate
 from orchestra.features.volume_copies.tasks.volume_tasks import ClaimedVolume
 from orchestra.objects import volumes
-from orchestra.objects.findings.deleted_claims import ends_with_claim
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS
+from orchestra.objects.problems.deleted_claims import ends_with_claim
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.pb import storage
 from orchestra.pb.backups_v1_pb2 import VolumeInput

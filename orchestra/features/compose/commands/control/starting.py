@@ -36,11 +36,11 @@ from orchestra.features.compose.conversion.files import (
 from orchestra.features.compose.conversion.plans import plan_down
 from orchestra.features.compose.disk_files import DiskFiles
 from orchestra.features.compose.project import Project
-from orchestra.objects.findings.missing_data import WAITS
 from orchestra.objects.kinds import CONFIG_MAP, SECRET, kind_of
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.phases import FINISHED, PREDECESSORS, RESTART_REQUESTED, STATE_PREFIX
 from orchestra.objects.pods.start_order import SERVICE_LABEL
+from orchestra.objects.problems.missing_data import WAITS
 from orchestra.pb import batch, core
 
 

@@ -7,7 +7,7 @@ from orchestra.features.compose.conversion.data.folders import Use, is_listed, r
 from orchestra.features.compose.conversion.data.recorded import recorded_data
 from orchestra.features.compose.conversion.locations import DataLocation, Locations
 from orchestra.features.compose.project import KeyPath
-from orchestra.objects.findings.missing_data import start_empty_advice
+from orchestra.objects.problems.missing_data import start_empty_advice
 
 
 def check_ownership(

@@ -78,6 +78,7 @@ interface Problem {
   text: string;
   remedy?: string;
   subject?: Ref;
+  since?: number;
 }
 
 interface Summary {

@@ -41,7 +41,8 @@ const PROBLEMS_MAX = 200;
 const AT_THE_START = { applications: 0, nodes: 0, volumes: 0 };
 
 /** @param {Problem} problem */
-function problemLine({ state, text, remedy = "", subject }) {
+function problemLine({ state, text, remedy = "", subject: about, since }) {
+  const subject = about?.name ? about : undefined;
   const where = subject?.namespace ? ` in ${subject.namespace}` : "";
   return li(
     { class: state },
@@ -50,6 +51,7 @@ function problemLine({ state, text, remedy = "", subject }) {
       null,
       subject && [`${subject.kind} `, strong(null, subject.name), `${where}: `],
       prose(text),
+      since && [" ", span({ class: "facts" }, "First seen ", h(Age, { seconds: since, suffix: " ago." }))],
       remedy && [" ", span({ class: "remedy" }, prose(remedy))],
     ),
     subject &&

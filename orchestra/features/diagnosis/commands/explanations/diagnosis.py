@@ -43,11 +43,22 @@ class Diagnosis(NamedTuple):
 
     steps: Sequence[pb.Step] = ()
     logs: Sequence[Log] = ()
+    problems: Sequence[pb.Problem] = ()
+
+    @property
+    def has_remarks(self) -> bool:
+        """Whether the explained object has a fault or a warning, or is not ready yet."""
+        return any(step.state in _UNHEALTHY_STATES for step in self.steps if step.depth == 0)
 
     @property
     def is_unhealthy(self) -> bool:
-        """Whether the explained object has a fault or is not ready yet."""
-        return any(step.state in _UNHEALTHY_STATES for step in self.steps if step.depth == 0)
+        """Like `has_remarks`, but a warning does not count, as it does not for `status` and `doctor`."""
+        if not any(each.state == pb.BUSY for each in self.problems):
+            return self.has_remarks
+        # A warning makes the root BUSY, so only its pods show whether it is also still starting.
+        roots = (step for step in self.steps if step.depth == 0)
+        containers = (step for step in self.steps if step.container and not step.is_evidence)
+        return any(step.state in (pb.BAD, pb.FAILED) for step in roots) or any(containers)
 
 
 def ref_of(obj: ApiObject) -> pb.Ref:
@@ -67,7 +78,7 @@ async def with_logs(session: Session, explanation: pb.Explanation) -> Diagnosis:
     for step, log in zip(explanation.steps, logs, strict=True):
         if any(_LOOPBACK.search(line) and _REFUSED.search(line) for line in log.lines):
             step.advice.insert(0, pb.Advice(text=_LOOPBACK_ADVICE))
-    return Diagnosis(explanation.steps, logs)
+    return Diagnosis(explanation.steps, logs, explanation.problems)
 
 
 async def _log_of(session: Session, step: pb.Step) -> Log:

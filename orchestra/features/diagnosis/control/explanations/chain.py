@@ -29,17 +29,12 @@ from orchestra.features.diagnosis.control.formatting import command, sentence
 from orchestra.features.diagnosis.control.history.recorder import timeline_entry_of
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.features.diagnosis.control.placement.sentences import RESTORE_COMMAND
-from orchestra.features.diagnosis.model.checks import Checks
-from orchestra.features.diagnosis.model.cluster import node_findings
-from orchestra.features.diagnosis.model.failed_checks import SEE_LEADERS_LOG
-from orchestra.features.diagnosis.model.volumes import lost_volume_findings, volume_findings
+from orchestra.features.diagnosis.model.guard import SEE_LEADERS_LOG, CheckGuard
+from orchestra.features.diagnosis.model.nodes import not_ready_text
 from orchestra.informers import BY_CONTROLLER, Informers
 from orchestra.informers.attachment_caches import AttachmentCaches
-from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects import kinds, volumes
 from orchestra.objects.field_selectors import FieldRequirement, FieldSelector
-from orchestra.objects.findings import missing_data
-from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.nodes.disk_failure import disk_failure
@@ -102,7 +97,7 @@ class CauseChain:
         self._advise = advise
         self._now_ns = objects.clock.wall_ns()
         self._steps: list[pb.Step] = []
-        self._checks = Checks(passes=(ApiError,))
+        self._checks = CheckGuard(passes=(ApiError,))
 
     @asynccontextmanager
     async def _checking(
@@ -129,28 +124,7 @@ class CauseChain:
         }
         if (explainer := explainers.get(kind_of(obj))) is not None:
             await explainer(obj, 0)  # The depth of the tree's root is 0.
-            await self._warn_of_erasures(obj)
         return pb.Explanation(steps=self._steps)
-
-    async def _warn_of_erasures(self, obj: ApiObject) -> None:
-        """Adds the deleted claims that an object's pods hold. Those are healthy, so no step leads there."""
-        namespace = obj.metadata.namespace
-        if not namespace or not self._steps or not await self._permissions.may_list(kinds.POD, namespace):
-            return
-        caches = VolumeCaches(self._informers)
-        name = ObjectName.of(obj)
-        findings = {
-            ObjectName.of(claim): finding
-            for pod in caches.pods_with_claims()
-            if pod.metadata.namespace == namespace
-            for claim, finding in caches.pending_erasures(pod)
-            if name in (ObjectName.of(claim), ObjectName.of(pod), application_of_pod(pod, self._find))
-        }
-        for claim_name, finding in findings.items():
-            if claim_name != name:
-                self._steps.append(pb.Step(depth=1, ref=claim_name.ref, text="Being deleted."))
-            self._steps[0].state = self._steps[-1].state = pb.BAD
-            _add_findings(self._steps[-1], [finding])
 
     async def _find_if_visible(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         return (
@@ -219,7 +193,7 @@ class CauseChain:
             # The caller may lack the permission to list pods, so the workload's status is used instead.
             pods_per_state[pb.WELL] = progress_of(obj).available
         child_jobs = direct_owners if kind is kinds.CRON_JOB else ()
-        object_health = health.of_workload(obj, pods_per_state, child_jobs)
+        object_health = health.of_workload(obj, pods_per_state, self._now_ns, child_jobs)
         step = await self._add_step(
             obj, depth, object_health.state, _workload_text(obj, object_health, pods_per_state[pb.WELL])
         )
@@ -402,28 +376,13 @@ class CauseChain:
                 text += " It gets one with its first pod."
             await self._add_step(claim, depth, pb.BAD if events else state, text)
             return
-        step = await self._add_step(
-            claim, depth, state, "It has its volume." if state == pb.WELL else f"{status}."
-        )
-        _add_findings(step, filter(None, [missing_data.of_claim(claim)]))
-        if volume is not None and await self._permissions.may_list(kinds.PERSISTENT_VOLUME):
-            if lost := list(lost_volume_findings([volume], self._informers.of(kinds.NODE).names(""))):
-                step.state = pb.BAD
-                step.text = "Its data is lost."
-            _add_findings(step, (*lost, *volume_findings([volume])))
+        await self._add_step(claim, depth, state, "It has its volume." if state == pb.WELL else f"{status}.")
 
     async def _explain_node(self, node: core.Node, depth: int) -> None:
-        state = health.of_node(node).state
-        ready = next((each.message for each in node.status.conditions if each.type == "Ready"), "")
-        text = f"It is not ready. {sentence(ready)}" if not is_ready(node) else "It is ready."
+        text = "It is ready." if is_ready(node) else sentence(not_ready_text(node))
         if is_ready(node) and disk_failure(node):
             text = "It takes no new pods, because its disk is failing."
-        step = await self._add_step(node, depth, state, text)
-        async with self._checking("its conditions", step.ref, depth + 1):
-            _add_findings(step, node_findings([node]))
-        # A ready node with findings is shown as BUSY, so that it does not appear fully healthy.
-        if state == pb.WELL and step.advice:
-            step.state = pb.BUSY
+        await self._add_step(node, depth, health.of_node(node).state, text)
 
 
 def _waits_on_node(pod: core.Pod) -> bool:
@@ -439,11 +398,6 @@ def _add_lost_node(step: pb.Step, pod: core.Pod) -> None:
     if is_pinned(pod):
         text = "To replace only the pod, make sure that the machine is off, and remove the pod."
         step.advice.add(text=text, commands=[f"{command('delete', ObjectName.of(pod))} --force"])
-
-
-def _add_findings(step: pb.Step, findings: Iterable[Finding]) -> None:
-    for each in findings:
-        step.advice.add(text=f"{sentence(each.problem)} {sentence(each.remedy)}")
 
 
 def _workload_text(obj: WorkloadOrCronJob, object_health: health.Health, ready: int) -> str:

@@ -141,7 +141,7 @@ def _explain_end(
     application: ObjectName,
 ) -> None:
     if ended.reason == "OOMKilled":
-        _explain_oom_kill(step, pod, spec, application)
+        explain_oom_kill(step, pod, spec, application)
     elif ended.reason == "StartError":
         step.text = "Its command cannot be started."
     # An exit code of 128 + N means that the process was killed by the signal N.
@@ -167,7 +167,7 @@ def _explain_end(
     )
 
 
-def _explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, application: ObjectName) -> None:
+def explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, application: ObjectName) -> None:
     """Names the memory limits that can have caused the kill: the container's and the pod-level one."""
     # Both limits are in bytes.
     limit = amounts_of(spec.resources.limits).get("memory", 0)

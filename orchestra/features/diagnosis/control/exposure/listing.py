@@ -16,12 +16,12 @@ from orchestra.objects.components import component_of
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.entrances import ProxyEntrances, Socket, proxy_socket_words, relaying_sockets
 from orchestra.objects.exposure.policy import stored_policy
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.objects.pods.network import opens_pod_ports
 from orchestra.objects.pods.static_pods import PROXY, RELAY, mirrored_hash
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.objects.workloads.applications import ObjectName, application_of_pod
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

@@ -11,10 +11,10 @@ from orchestra.objects.components import MASTER_COMPONENTS, Component
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.nodes import NodePlace, PublicAddress
 from orchestra.objects.exposure.verdicts import Default, Exposure, Verdict
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.network.ranges import Network
 from orchestra.objects.network.sites import MESH_PORT, is_dns_name, is_public
 from orchestra.objects.network.vpn import VPN_PORT
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import insight_v1_pb2 as pb
 

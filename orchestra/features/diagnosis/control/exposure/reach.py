@@ -7,9 +7,9 @@ from orchestra.base.addresses import host_port, is_loopback
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, NodePlace, place_of
 from orchestra.objects.exposure.policy import Policy
 from orchestra.objects.exposure.verdicts import Default, Exposure, Verdict, decide
-from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.network.sites import is_public
 from orchestra.objects.pods.network import HOST_NETWORK_LABEL
+from orchestra.objects.problems.problem import abbreviate_names
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 

@@ -5,7 +5,7 @@ An entry's type is:
 - FAILOVER when a master begins to lead. The same type is used when a node stops being Ready ("is lost") or is
   Ready again;
 - ROLLOUT when a rollout begins or ends;
-- EVENT for a Kubernetes Event;
+- EVENT for a Kubernetes Event, or an outage;
 - CHANGE when a user creates, changes or deletes an object. `changes.py` builds these entries.
 
 An entry's `subject` is the object that it is about, and its `application` is the top-level workload to which
@@ -24,6 +24,7 @@ from orchestra.apiserver.recorder import MESSAGE_LENGTH_MAX, ROUTINE_REASONS
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.features.diagnosis.control.history.outages import Outages
 from orchestra.features.diagnosis.control.history.storage import ClusterHistory
 from orchestra.informers import Informers
 from orchestra.objects import kinds
@@ -87,6 +88,7 @@ class TimelineRecorder:
         self._master = master
         # When each rollout in progress began, by the workload's uid.
         self._rolling: dict[str, float] = {}
+        self._outages = Outages()
 
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
@@ -145,11 +147,14 @@ class TimelineRecorder:
             self._record(pb.Mark.FAILOVER, new, "NodeReady", "The node is ready again.")
 
     def _workload_changed(self, old: RevisionedObject | None, new: RevisionedObject | None) -> None:
-        if old is None or new is None:
-            if old is not None:
-                self._rolling.pop(old.metadata.uid, None)
+        if old is None:
             return
-        uid = new.metadata.uid
+        uid = old.metadata.uid
+        if outage := self._outages.observe(old, new, self._now(), is_rolling=uid in self._rolling):
+            self._history.add_entry(outage)
+        if new is None:
+            self._rolling.pop(uid, None)
+            return
         template = new.spec.template
         if old.metadata.generation != new.metadata.generation and not same_template(
             old.spec.template, template

@@ -91,6 +91,12 @@ class Timeline:
                     break
                 yield number, encoded
 
+    def warnings_since(self, since: float) -> Iterator[pb.Mark]:
+        """Yields the warning Events that have arrived since a time, the newest first."""
+        for _, time, encoded in reversed(list(self._rings[pb.Mark.EVENT, True].entries.values())):
+            if time >= since:
+                yield pb.Mark.FromString(encoded)
+
     def between(self, since: float, until: float) -> list[bytes]:
         """Returns the encoded entries of a span of time, the newest first."""
         found = [

@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Final, Literal, NamedTuple
 
-from orchestra.features.diagnosis.control.notifications.tracker import Batch, Entry, Occasion, Severity
+from orchestra.features.diagnosis.control.notifications.tracker import Batch, Entry, Occasion
 from orchestra.objects.printers.ages import human_duration
+from orchestra.objects.problems.problem import Severity
 from orchestra.objects.workloads.applications import ObjectName
 
 _TEXT_CHARS_MAX: Final = 400
@@ -49,6 +50,11 @@ def without_secrets(text: str, secrets: Iterable[str] = ()) -> str:
 def _shorten(text: str, chars_max: int) -> str:
     """Cuts between words, because the patterns would not recognize half of a URL."""
     return text if len(text) <= chars_max else text[: chars_max - 3].rpartition(" ")[0] + " ..."
+
+
+def headline(text: str) -> str:
+    """Returns the statement of a problem without the details that follow it."""
+    return re.split(r": | \(|; |\. |\.$", text, maxsplit=1)[0][:200]
 
 
 def greeting(title: str, after_seconds: int) -> Message:

@@ -23,12 +23,12 @@ from orchestra.features.diagnosis.control.notifications.failures import Failure
 from orchestra.features.diagnosis.control.notifications.messages import greeting, message_of
 from orchestra.features.diagnosis.control.notifications.stored_state import ChannelState, decode_state
 from orchestra.features.diagnosis.control.notifications.survey import take_survey
-from orchestra.features.diagnosis.control.notifications.tracker import ProblemKey, Timing
+from orchestra.features.diagnosis.control.notifications.tracker import Timing
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
 from orchestra.features.diagnosis.model import notifications as settings
 from orchestra.features.diagnosis.model.notifications import Destination
-from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import CONFIG_MAP
+from orchestra.objects.problems.problem import Problem, ProblemKey, Severity
 from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -79,7 +79,7 @@ class Notifier:
             while True:
                 self._changed.clear()
                 self._update_channels(tasks)
-                self._publisher.destination_findings = list(self._findings())
+                self._publisher.destination_problems = list(self._problems())
                 interval = min((each.timing.interval for each in self._channels.values()), default=None)
                 if interval is not None:
                     # A stall of this master says nothing about how long a problem has lasted.
@@ -135,6 +135,7 @@ class Notifier:
                 own_failure = ProblemKey("", _problem_id(name))
                 reports = {key: each for key, each in survey.reports.items() if key != own_failure}
                 may_last = partial(survey.may_last, steady_seconds=channel.timing.steady)
+                channel.state.tracker.rename(survey.renamed())
                 channel.state.tracker.observe(
                     reports, may_last, mutes, channel.timing, now=now, elapsed=elapsed
                 )
@@ -156,16 +157,17 @@ class Notifier:
                 waiting=channel.state.tracker.waiting,
             )
 
-    def _findings(self) -> Iterator[Finding]:
+    def _problems(self) -> Iterator[Problem]:
         for each in self.statuses():
             has_lasted = self._now() >= each.failing_since + each.after_seconds
             if each.failure and (each.is_invalid or has_lasted):
                 name = each.secret.removeprefix(settings.SECRET_PREFIX)
-                yield Finding(
+                yield Problem(
+                    _problem_id(each.secret),
+                    Severity.WARNING,
                     f'the notification destination "{name}" does not work: {each.failure}',
                     f"check its URL and the leading master's network, and run `orchestra notify test {name}`",
-                    is_fatal=False,
-                    id=_problem_id(each.secret),
+                    since=int(each.failing_since),
                 )
 
     async def _load(self) -> None:

@@ -5,11 +5,10 @@ from dataclasses import dataclass, field
 
 from orchestra.features.diagnosis.control.notifications.tracker import (
     Incident,
-    ProblemKey,
     Report,
-    Severity,
     Tracker,
 )
+from orchestra.objects.problems.problem import ProblemKey, Severity
 from orchestra.objects.workloads.applications import ObjectName
 
 

@@ -1,39 +1,29 @@
-"""Turns the overview's problems into reports, and decides whether a problem's absence proves its end."""
+"""Turns the diagnosis into reports, and decides whether a problem's absence proves its end."""
 
-import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import aclosing
+from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import Unavailable
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.features.diagnosis.control.cluster_index import IndexEntry
-from orchestra.features.diagnosis.control.formatting import command, sentence
-from orchestra.features.diagnosis.control.notifications import causes
-from orchestra.features.diagnosis.control.notifications.messages import without_secrets
-from orchestra.features.diagnosis.control.notifications.tracker import Incident, ProblemKey, Report, Severity
-from orchestra.features.diagnosis.control.overview import all_problems
+from orchestra.features.diagnosis.control.formatting import sentence
+from orchestra.features.diagnosis.control.notifications.messages import headline, without_secrets
+from orchestra.features.diagnosis.control.notifications.tracker import Incident, Report
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
-from orchestra.features.diagnosis.model.checks import Checks
-from orchestra.features.diagnosis.model.cluster import DISK_WARNING_PERCENT
-from orchestra.features.diagnosis.model.failed_checks import FAILED_CHECK, failed_check_findings
-from orchestra.features.diagnosis.model.notifications import Mute
-from orchestra.objects import kinds
-from orchestra.objects.findings.finding import abbreviate_names, headline
-from orchestra.objects.kinds.families import WorkloadOrCronJob
+from orchestra.features.diagnosis.model.guard import FAILED_CHECK, CheckGuard, failed_checks
+from orchestra.features.diagnosis.model.notifications import Mute, former_id
+from orchestra.objects import kinds, volumes
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.problems.problem import Problem, ProblemKey, Severity, abbreviate_names
 from orchestra.objects.strategies.pod import summary_of
-from orchestra.objects.times import ns_of
-from orchestra.objects.workloads.applications import STATIC_PODS, ObjectName
-from orchestra.pb import batch, core
+from orchestra.objects.workloads.applications import ObjectName
+from orchestra.pb import batch
 from orchestra.pb import insight_v1_pb2 as pb
 
 REPORTS_MAX: Final = 200
 _SURVEY_SECONDS: Final = 120.0
-_DISK_RECOVERY_PERCENT: Final = DISK_WARNING_PERCENT - 2
 # How many pods of an application are searched for recent crashes.
 _PODS_MAX: Final = 50
 # The sizes of the Secrets' values that are removed from texts. Shorter ones are ordinary words and numbers.
@@ -42,128 +32,79 @@ _SECRET_BYTES: Final = range(6, 1025)
 
 async def take_survey(publisher: OverviewPublisher, mutes: Sequence[Mute]) -> "Survey":
     """Waits for the current problems. Raises: Unavailable if this master no longer leads."""
-    checks = Checks(passes=(Unavailable,))
-    survey = Survey(publisher)
-    async with (
-        checks.within("the cluster's problems", _SURVEY_SECONDS),
-        aclosing(publisher.states()) as states,
-    ):
-        await anext(states)
-        survey = Survey(publisher)
-        await survey.fill(mutes)
-    for each in failed_check_findings(checks.failures):
-        survey.is_complete = False
-        key = ProblemKey("", each.id)
-        if not any(mute.matches(*key) for mute in mutes):
-            survey.reports[key] = Report(Severity.PROBLEM, headline(each.problem), sentence(str(each)))
+    guard = CheckGuard(passes=(Unavailable,))
+    problems: Sequence[Problem] = ()
+    async with guard.within("the cluster's problems", _SURVEY_SECONDS):
+        problems = await publisher.problems()
+    survey = Survey(publisher, [*failed_checks(guard.failures), *problems])
+    await survey.fill(mutes)
     return survey
 
 
 class Survey:
     """The problems at one moment."""
 
-    def __init__(self, publisher: OverviewPublisher) -> None:
+    def __init__(self, publisher: OverviewPublisher, problems: Sequence[Problem]) -> None:
         self._publisher = publisher
         self._index = publisher.index
-        # False if a check has failed, so that the problems which it would find may be missing.
-        self.is_complete = not publisher.failed_checks
-        # The problems to send. `_problems` also has quiet and muted ones, and the effects of dead nodes.
+        self._problems = {each.key: each for each in problems}
+        self._has_failed_check = any(each.id.startswith(FAILED_CHECK) for each in problems)
+        # Those to send.
         self.reports: dict[ProblemKey, Report] = {}
-        self._problems: dict[ProblemKey, pb.Problem] = {}
-        # When each node that is not ready became so, in nanoseconds.
-        self._dead_nodes: dict[str, int] = {}
-        self._affected_by_node: defaultdict[str, list[str]] = defaultdict(list)
         self._secrets_by_namespace: dict[str, set[str]] = {}
 
     async def fill(self, mutes: Sequence[Mute]) -> None:
-        for problem in all_problems(self._publisher):
-            self._problems.setdefault(ProblemKey(problem.subject.namespace, problem.id), problem)
-            node = self._node(ObjectName.from_ref(problem.subject))
-            if node is not None and not is_ready(node):
-                changes = (it.lastTransitionTime for it in node.status.conditions if it.type == "Ready")
-                self._dead_nodes[node.metadata.name] = max(map(ns_of, changes), default=0)
+        # By the id of a node's problem, what follows from it.
+        effects: defaultdict[str, list[str]] = defaultdict(list)
         wanted = []
         for key, problem in self._problems.items():
             await yield_if_due()
-            subject = ObjectName.from_ref(problem.subject)
-            topic, _, node_name = key.id.rpartition("/")
-            if topic == "backups/incomplete" and node_name in self._dead_nodes:
-                self._affected_by_node[node_name].append("the backups of its data")
-            elif dead_node := self._dead_node_behind(subject):
-                self._affected_by_node[dead_node].append(_display_name(subject))
-            elif not problem.is_quiet and not any(mute.matches(*key) for mute in mutes):
+            ids = key.id, former_id(problem)
+            is_muted = any(mute.matches(key.namespace, each) for mute in mutes for each in ids)
+            if ProblemKey("", problem.caused_by) in self._problems:
+                effects[problem.caused_by].append(_name_of(problem))
+            elif problem.severity and not problem.is_quiet and not is_muted:
                 wanted.append(key)
         for key in _in_fair_order(wanted)[:REPORTS_MAX]:
             await yield_if_due()
-            self.reports[key] = await self._report(self._problems[key])
+            self.reports[key] = await self._report(self._problems[key], effects[key.id])
         if len(wanted) > REPORTS_MAX:
             name = f"more than {REPORTS_MAX} problems"
             text = f"There are {name}, and {len(wanted) - REPORTS_MAX} are not sent. See: orchestra status"
             self.reports[ProblemKey("", "notification/overflow")] = Report(Severity.PROBLEM, name, text)
 
-    def _node(self, subject: ObjectName) -> core.Node | None:
-        is_node = (subject.kind, subject.namespace) == (kinds.NODE.kind, "")
-        return self._index.find(kinds.NODE, "", subject.name) if is_node else None
+    def renamed(self) -> dict[ProblemKey, ProblemKey]:
+        """Maps the keys under which 0.7.0 has stored its incidents to today's."""
+        return {
+            ProblemKey("", former_id(it)): key
+            for key, it in self._problems.items()
+            if former_id(it) != key.id
+        }
 
-    def _workload(self, subject: ObjectName) -> WorkloadOrCronJob | None:
-        kind = subject.workload
-        return None if kind is None else self._index.find(kind, subject.namespace, subject.name)
-
-    def _dead_node_behind(self, application: ObjectName) -> str:
-        """Returns a dead node if such nodes explain all of an application's bad pods, and otherwise ""."""
-        entry = self._index.applications.by_name.get(application)
-        if entry is None or not self._dead_nodes:
-            return ""
-        nodes = {row.node for row in entry.pods.values() if row.health.state == pb.BAD}
-        if "" in nodes:
-            # An unschedulable pod may replace one of a dead node, unless its workload is younger than that.
-            owner = self._workload(application)
-            last = max(self._dead_nodes, key=self._dead_nodes.__getitem__)
-            if owner is not None and ns_of(owner.metadata.creationTimestamp) <= self._dead_nodes[last]:
-                nodes = (nodes - {""}) or {last}
-        return min(nodes, default="") if nodes <= self._dead_nodes.keys() else ""
-
-    async def _report(self, problem: pb.Problem) -> Report:
-        subject = ObjectName.from_ref(problem.subject)
-        secrets = await self._secrets(subject.namespace)
-        severity = Severity.PROBLEM if problem.state == pb.BAD else Severity.WARNING
-        cause = self._publisher.checks.attempt(
-            "a problem's cause", lambda: self._cause(subject), "The check of its cause {}.".format
+    async def _report(self, problem: Problem, effects: Sequence[str]) -> Report:
+        subject = problem.subject if problem.subject and problem.subject.name else None
+        secrets = await self._secrets(problem.namespace)
+        cause = without_secrets(sentence(problem.cause), secrets)
+        if effects:
+            cause += f" This affects {abbreviate_names(effects)}."
+        text = f"{cause}\n{without_secrets(sentence(problem.remedy), secrets)}"
+        name = _name_of(problem) if subject else headline(cause)
+        return Report(
+            min(problem.severity, Severity.PROBLEM),
+            name,
+            f"{name}: {text}" if subject else text,
+            subject,
+            since=problem.since,
+            is_urgent=problem.is_past or (subject is not None and self._is_expiring_job(subject)),
+            is_past=problem.is_past,
         )
-        text = without_secrets(f"{sentence(problem.text)} {cause}", secrets)
-        remedy = without_secrets(problem.remedy, secrets)
-        if not subject.name:
-            return Report(severity, headline(text), f"{text}\n{remedy}".strip())
-        if not remedy and subject.kind != STATIC_PODS:
-            remedy = f"See: {command('why', subject)}"
-        name = _display_name(subject)
-        text = f"{name}: {text}\n{remedy}".strip()
-        return Report(severity, name, text, subject, is_urgent=self._is_expiring_job(subject))
 
     def _is_expiring_job(self, subject: ObjectName) -> bool:
-        workload = self._workload(subject)
-        if not isinstance(workload, batch.Job | batch.CronJob):
-            return False
-        spec = workload.spec if isinstance(workload, batch.Job) else workload.spec.jobTemplate.spec
+        is_job = subject.workload is kinds.JOB
+        job = self._index.find(kinds.JOB, subject.namespace, subject.name) if is_job else None
         entry = self._index.applications.by_name.get(subject)
         has_finished = entry is not None and not entry.counts[pb.BAD]
-        return has_finished and spec.HasField("ttlSecondsAfterFinished")
-
-    def _cause(self, subject: ObjectName) -> str:
-        if (node := self._node(subject)) is not None:
-            affected = abbreviate_names(self._affected_by_node[subject.name])
-            return causes.of_node(node) + (f" This affects {affected}." if affected else "")
-        if (entry := self._index.applications.by_name.get(subject)) is None:
-            return ""
-        for state in (pb.BAD, pb.FAILED):
-            pods = self._pods(key for key, row in reversed(entry.pods.items()) if row.health.state == state)
-            if (pod := next(pods, None)) is not None:
-                return causes.of_pod(pod, subject)
-        workload = self._workload(subject)
-        return "" if workload is None else causes.of_workload(workload)
-
-    def _pods(self, keys: Iterable[tuple[str, str]]) -> Iterator[core.Pod]:
-        return filter(None, (self._index.find(kinds.POD, *key) for key in keys))
+        return isinstance(job, batch.Job) and has_finished and job.spec.HasField("ttlSecondsAfterFinished")
 
     async def _secrets(self, namespace: str) -> set[str]:
         if namespace not in self._secrets_by_namespace:
@@ -182,47 +123,38 @@ class Survey:
         """Whether a problem that is not among `reports` may be hidden, unmeasured, or about to return."""
         if key in self._problems:
             return True
-        report = incident.report
-        if key.id.startswith(FAILED_CHECK):
+        if key.id.startswith(FAILED_CHECK) or incident.report.is_past:
             return False
-        if not self.is_complete:
+        if self._has_failed_check:
             return True
-        parts = key.id.split("/")
-        if parts[0] == "node" and len(parts) > 2:
-            return self._may_last_on_node(key.id)
-        if parts[0] in ("master", "backups", "notification") and report.subject is None:
+        subject = incident.report.subject
+        if subject is None:
             return False
-        if report.subject is None:
-            # Only ready nodes are checked, so a finding disappears when the node that it names dies.
-            named = re.findall(r"[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?", report.name)
-            return not self._dead_nodes.keys().isdisjoint(named)
-        workload = self._workload(report.subject)
-        if isinstance(workload, batch.CronJob) and incident.confirmed and not workload.spec.suspend:
-            # Its failed Job may only have been deleted.
-            return workload.status.lastSuccessfulTime.seconds < incident.began
-        if (entry := self._index.applications.by_name.get(report.subject)) is not None:
-            # New pods have yet to prove themselves. But the slow starts of a long rollout must not add up.
-            is_unready = entry.health is not None and entry.health.state in (pb.BAD, pb.BUSY)
-            return (is_unready and bool(incident.confirmed)) or self._has_crashed(entry, steady_seconds)
+        # Nothing is measured on a dead node.
+        if node := self._node_of(subject):
+            found = self._index.find(kinds.NODE, "", node)
+            if found is not None and not is_ready(found):
+                return True
+        if subject in self._index.applications.by_name:
+            return self._is_unproven(subject, incident, steady_seconds)
         # A route shows only its worst problem.
-        other = self._problems.get(key._replace(id="/".join(parts[:2])))
-        return other is not None and (other.state == pb.BAD or other.is_quiet)
+        other = self._problems.get(key._replace(id=f"{subject.kind.lower()}/{subject.name}"))
+        return other is not None and (other.severity >= Severity.PROBLEM or other.is_quiet)
 
-    def _may_last_on_node(self, problem_id: str) -> bool:
-        _, name, aspect = problem_id.split("/", 2)
-        if name in self._dead_nodes:
+    def _node_of(self, subject: ObjectName) -> str:
+        if subject.kind == kinds.PERSISTENT_VOLUME_CLAIM.kind:
+            claim = self._index.find(kinds.PERSISTENT_VOLUME_CLAIM, subject.namespace, subject.name)
+            volume = None if claim is None else self._index.volume_of(claim)
+            return "" if volume is None else volumes.node_of(volume)
+        return subject.name if subject.kind == kinds.NODE.kind else ""
+
+    def _is_unproven(self, application: ObjectName, incident: Incident, steady_seconds: float) -> bool:
+        entry = self._index.applications.by_name[application]
+        # New pods have yet to prove themselves. But the slow starts of a long rollout must not add up.
+        if incident.confirmed and entry.health is not None and entry.health.state in (pb.BAD, pb.BUSY):
             return True
-        if (node := self._index.find(kinds.NODE, "", name)) is None:
-            return False
-        for disk in self._publisher.measured_disks(name):
-            if disk.problem_id == problem_id:
-                return disk.percent >= _DISK_RECOVERY_PERCENT
-        # A node shows only its first bad condition.
-        return any((each.type.lower(), each.status) == (aspect, "True") for each in node.status.conditions)
-
-    def _has_crashed(self, entry: IndexEntry, steady_seconds: float) -> bool:
         running = (key for key, row in entry.pods.items() if row.health.state in (pb.WELL, pb.BUSY))
-        for pod in islice(self._pods(running), _PODS_MAX):
+        for pod in filter(None, (self._index.find(kinds.POD, *key) for key in islice(running, _PODS_MAX))):
             _, _, restarts, restarted_ns = summary_of(pod)
             if restarts > 1 and abs(self._publisher.now - restarted_ns / NS_PER_SECOND) < steady_seconds:
                 return True
@@ -239,7 +171,10 @@ def _in_fair_order(keys: Sequence[ProblemKey]) -> list[ProblemKey]:
     return sorted(keys, key=turns.__getitem__)
 
 
-def _display_name(subject: ObjectName) -> str:
+def _name_of(problem: Problem) -> str:
+    subject = problem.subject
+    if subject is None:
+        return problem.id
     where = f" in {subject.namespace}" if subject.namespace else ""
     # The names in an owner reference are not validated.
     return f"{subject.kind.lower()[:63]}/{subject.name[:253]}{where}"

@@ -7,10 +7,11 @@ and the next message is the difference. So an outage of any length needs bounded
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from enum import Enum, IntEnum
+from enum import Enum
 from typing import Final, NamedTuple
 
 from orchestra.features.diagnosis.model.notifications import Mute
+from orchestra.objects.problems.problem import ProblemKey, Severity
 from orchestra.objects.workloads.applications import ObjectName
 
 INCIDENTS_MAX: Final = 500
@@ -18,17 +19,6 @@ INCIDENTS_MAX: Final = 500
 _RESERVED_INCIDENTS: Final = 100
 _FEW_INCIDENTS: Final = 5
 REMINDER_SECONDS: Final = 86400
-
-
-class Severity(IntEnum):
-    NONE = 0
-    WARNING = 1
-    PROBLEM = 2
-
-
-class ProblemKey(NamedTuple):
-    namespace: str
-    id: str
 
 
 class Report(NamedTuple):
@@ -39,7 +29,10 @@ class Report(NamedTuple):
     name: str
     text: str
     subject: ObjectName | None = None
-    # It is due at once, because its object will soon be deleted.
+    # As in `Problem`.
+    since: int = 0
+    is_past: bool = False
+    # It is due at once, because it is past or its object will soon be deleted.
     is_urgent: bool = False
 
 
@@ -138,7 +131,8 @@ class Tracker:
                 if incident.absent_seconds > timing.recovery:
                     incident.ended = max(incident.began, now - int(incident.absent_seconds))
                     incident.unchanged_seconds = 0
-            if (incident.ended and not incident.confirmed) or (key in self._muted and not incident.told):
+            has_no_end = not incident.confirmed or (incident.report.is_past and incident.told)
+            if (incident.ended and has_no_end) or (key in self._muted and not incident.told):
                 del self.incidents[key]
         self._open_incidents(reports, timing, now)
 
@@ -149,8 +143,19 @@ class Tracker:
             limit = INCIDENTS_MAX + (_RESERVED_INCIDENTS if may_use_reserve else 0)
             if key not in self.incidents and key not in self._muted and len(self.incidents) < limit:
                 counts[key.namespace] += 1
-                self.incidents[key] = Incident(report, began=now)
-                _record_presence(self.incidents[key], report, timing, elapsed=0)
+                incident = self.incidents[key] = Incident(report, began=min(report.since or now, now))
+                _record_presence(incident, report, timing, elapsed=0)
+                if report.is_past and self._knows_problem_of(key):
+                    incident.told = incident.confirmed
+
+    def _knows_problem_of(self, past: ProblemKey) -> bool:
+        """Whether a past event is that of a problem which was sent while it lasted."""
+        incident = self.incidents.get(past._replace(id=past.id.rpartition("/")[0]))
+        return incident is not None and bool(incident.confirmed)
+
+    def rename(self, keys: Mapping[ProblemKey, ProblemKey]) -> None:
+        for old in keys.keys() & self.incidents.keys():
+            self.incidents[keys[old]] = self.incidents.pop(old)
 
     @property
     def waiting(self) -> int:
@@ -169,7 +174,11 @@ class Tracker:
         for occasion, incidents in ((Occasion.BEGAN, began), (Occasion.ENDED, ended)):
             if any(each.unchanged_seconds >= timing.grouping for each in incidents.values()):
                 return _batch(occasion, incidents)
-        lasting = {key: each for key, each in unmuted.items() if each.told and not each.ended}
+        lasting = {
+            key: each
+            for key, each in unmuted.items()
+            if each.told and not each.ended and not each.report.is_past
+        }
         # `abs`, because the clock may have been set back.
         if any(abs(now - each.told_at) >= REMINDER_SECONDS for each in lasting.values()):
             return _batch(Occasion.LASTS, lasting)

@@ -15,6 +15,7 @@ from orchestra.control.scheduling.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.formatting import sentence
 from orchestra.features.diagnosis.control.permissions import listing
 from orchestra.features.diagnosis.control.route_checks import authentication
+from orchestra.features.diagnosis.control.route_checks.certificates import certificate_fault, expiry_warning
 from orchestra.features.diagnosis.control.route_checks.observations import (
     GRACE_NS,
     Cause,
@@ -28,8 +29,7 @@ from orchestra.features.diagnosis.control.route_checks.rules import (
     rules_of_route,
 )
 from orchestra.features.diagnosis.control.sources import InsightSources
-from orchestra.features.diagnosis.model.certificates import certificate_finding, expiry_warning
-from orchestra.features.diagnosis.model.checks import Checks
+from orchestra.features.diagnosis.model.guard import CheckGuard
 from orchestra.features.ingress.control.gateways.plans.hostnames import intersection
 from orchestra.features.ingress.control.gateways.plans.inputs import (
     GATEWAY,
@@ -115,7 +115,7 @@ def is_entry_point(kind: Kind) -> bool:
 class EntryPointChecks:
     """One pass over the entry points. It caches results, so create a new one for each pass."""
 
-    def __init__(self, sources: InsightSources, now_ns: int, checks: Checks) -> None:
+    def __init__(self, sources: InsightSources, now_ns: int, checks: CheckGuard) -> None:
         self._checks = checks
         self._informers = sources.hub.informers
         # None until the cluster first has an Ingress or the Gateway API CRDs.
@@ -226,10 +226,8 @@ class EntryPointChecks:
         now = self._now_ns // NS_PER_SECOND
         if requested_issuer(obj.metadata.annotations):
             for status in read_certificate_statuses(obj.metadata.annotations)[:_CERTIFICATE_STATUSES_MAX]:
-                if (finding := certificate_finding(obj, status, now)) is not None:
-                    state = pb.BUSY if status.expires > now else pb.BAD
-                    text = sentence(finding.problem[:_MESSAGE_CHARS_MAX])
-                    yield Observation(state, text, advice=sentence(finding.remedy), cause=Cause.CERTIFICATE)
+                if (fault := certificate_fault(obj, status, now)) is not None:
+                    yield fault
             return
         for each in served:
             if when := expiry_warning(each.not_before, each.not_after, now):

@@ -205,7 +205,6 @@ class _Translator:
             hosts,
             certificates=list(used.values()),
             sign_in_urls=sign_in_urls,
-            requires_sign_in=self._requires_sign_in,
         )
         return Translation(source_routes, own_facts, list(self._problems), is_refused)
 

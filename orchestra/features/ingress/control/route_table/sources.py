@@ -84,8 +84,6 @@ class SourceRoutes:
     certificates: Sequence[routes.Certificate] = ()
     # The host name and the path of each sign-in service that it uses at a host for which it has no rules.
     sign_in_urls: frozenset[tuple[str, str]] = frozenset()
-    # Whether its rules have `Access.sign_in`.
-    requires_sign_in: bool = False
 
 
 class Overlap(Enum):

@@ -108,10 +108,6 @@ class RouteTable:
     def routes_of(self, source: str) -> SourceRoutes | None:
         return self._sources.get(source)
 
-    def sign_in_sources(self) -> list[str]:
-        """Returns the sources whose rules require the cluster's own sign-in."""
-        return [name for name, source in self._sources.items() if source.requires_sign_in]
-
     def front(self, name: str) -> routes.Front | None:
         """Returns the definition of a front that is in effect, or None."""
         definitions = self._fronts.get(name)

@@ -10,7 +10,7 @@ from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.control.agents.nodes.registration import update_node_status, update_report
 from orchestra.control.agents.reports.pods import PodReportWriter
-from orchestra.features.diagnosis.model.cluster import node_findings
+from orchestra.features.diagnosis.model.nodes import node_problems
 from orchestra.informers import Informers
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.static_pods import HASH, mirror_of, mirrored_hash
@@ -85,7 +85,7 @@ async def reporting():
 
 
 def hidden_on(found):
-    findings = [each for each in node_findings([found]) if each.id == "node/staticpodshidden"]
+    findings = [each for each in node_problems([found]) if each.id == "node/staticpodshidden"]
     return "".join(each.problem for each in findings if not each.is_quiet)
 
 

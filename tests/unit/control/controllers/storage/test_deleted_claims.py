@@ -12,8 +12,8 @@ from orchestra.features.diagnosis.control.explanations.chain import CauseChain
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects import volumes
-from orchestra.objects.findings.deleted_claims import UNDELETE
-from orchestra.objects.findings.missing_data import GoodBackup
+from orchestra.objects.problems.deleted_claims import UNDELETE
+from orchestra.objects.problems.missing_data import GoodBackup
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.volumes.copies import CONVERT, Copies, Task, read_copies, write_copies
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
@@ -56,8 +56,8 @@ async def assert_next_claim_gets(world: World, name: str) -> None:
 async def test_it_is_reported_and_not_evicted_until_it_is_undeleted(world: World) -> None:
     name = await held_claim(world)
     caches = VolumeCaches(world.informers)
-    assert not caches.erasure_findings(deleted_before_ns=1)
-    ((_, finding),) = caches.erasure_findings(world.clock.wall_ns() + 1)
+    assert not caches.erasure_problems(deleted_before_ns=1)
+    ((_, finding),) = caches.erasure_problems(world.clock.wall_ns() + 1)
     assert REMEDY in finding.remedy
     for key in (DB, CLAIM):
         chain = CauseChain(world.objects, world.informers, CallerPermissions(), no_advice)
@@ -83,7 +83,7 @@ async def test_deleting_the_pod_erases_it_and_leaves_the_backup(world: World) ->
     world.dead.add("n1")
     await world.objects.delete(*DB)
     await world.until(*DB, lambda pod: pod.metadata.HasField("deletionTimestamp"))
-    assert not VolumeCaches(world.informers).erasure_findings(world.clock.wall_ns() + 1)
+    assert not VolumeCaches(world.informers).erasure_problems(world.clock.wall_ns() + 1)
     world.revive_node("n1")
     volume = await world.until(PERSISTENT_VOLUME, "", name, volumes.is_marked_for_erasure)
     advice = absent_claim_advice("default", "data", [volume], [GoodBackup("data", 86400)])

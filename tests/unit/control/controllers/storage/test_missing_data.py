@@ -10,8 +10,8 @@ from orchestra.control.controllers.storage.plans.claims import new_volume
 from orchestra.control.controllers.storage.plans.missing_data import UNUSED_RECORDS_MAX, forgotten_records
 from orchestra.informers.folder_caches import FolderCaches, change_records
 from orchestra.objects import volumes
-from orchestra.objects.findings import missing_data
-from orchestra.objects.findings.missing_data import START_EMPTY, GoodBackup
+from orchestra.objects.problems import missing_data
+from orchestra.objects.problems.missing_data import START_EMPTY, GoodBackup
 from orchestra.objects.kinds import (
     CONFIG_MAP,
     CRON_JOB,
@@ -335,6 +335,6 @@ async def test_a_pending_replica_does_not_need_the_folder_of_a_deleted_node(worl
     for replicas, is_missing in ((1, True), (2, False)):
         await world.objects.create(deployment_of(replicas))
         await asyncio.sleep(15)
-        assert bool(FolderCaches(world.informers).missing_data_findings()) == is_missing
+        assert bool(FolderCaches(world.informers).missing_data_problems()) == is_missing
         await world.objects.delete(DEPLOYMENT, "default", "db")
         await asyncio.sleep(15)

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.explanations.containers import container_steps
 from orchestra.features.diagnosis.control.notifications import causes
-from orchestra.features.diagnosis.model.cluster import node_findings
-from orchestra.features.diagnosis.model.masters import link_findings, master_findings
+from orchestra.features.diagnosis.model.nodes import node_problems
+from orchestra.features.diagnosis.model.masters import link_problems, master_problems
 from orchestra.features.mesh.model.findings import doctor_findings
 from orchestra.features.mesh.model.status import mesh_data
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults
@@ -57,7 +57,7 @@ def test_each_reason_in_each_place():
                 node("a", {**ready, "status": "Unknown", "reason": reason}),
             ):
                 assert health.of_node(each).status
-                assert all(map(str, node_findings([each])))
+                assert all(map(str, node_problems([each])))
                 causes.of_node(each)
         for state in ("waiting", "terminated"):
             container = {"name": "main", "state": {state: {"reason": reason}}}
@@ -74,7 +74,7 @@ def test_each_reason_in_each_place():
             )
             causes.of_pod(pod, ObjectName.of(pod))
         member = api.ClusterMember(id="1", name="m1", started=True, leader=True, reason=reason, problem="ill")
-        (finding,) = *master_findings([member], {"1": [member]}), *link_findings({"1": [member]})
+        (finding,) = *master_problems([member], {"1": [member]}), *link_problems({"1": [member]})
         assert "ill" in finding.problem
         assert doctor_findings(sites.MeshStatus(findings=[{"reason": reason}]))
 
@@ -95,4 +95,4 @@ def test_any_faults_between_ready_nodes_are_reported(faults):
         reason, message = describe_faults(own) if own else ("Routes", "")
         network = {"type": "PodNetwork", "status": str(not own), "reason": reason, "message": message}
         nodes.append(node(name, {"type": "Ready", "status": "True"}, network))
-    assert bool(list(node_findings(nodes, absent=()))) == any(faults.values())
+    assert bool(list(node_problems(nodes, absent=()))) == any(faults.values())

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.features.diagnosis.model.masters import detour_findings, link_findings, master_findings
+from orchestra.features.diagnosis.model.masters import detour_problems, link_problems, master_problems
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.replication.health import (
     DISK_FULL,
@@ -29,9 +29,9 @@ def three() -> list[api.ClusterMember]:
 
 def test_a_group_without_a_leader_and_a_master_that_is_away() -> None:
     members = three()
-    assert not list(master_findings(members, {}))
+    assert not list(master_problems(members, {}))
     members[2].active = False
-    leaderless, away, even = master_findings(members[1:], {})
+    leaderless, away, even = master_problems(members[1:], {})
     assert (leaderless.is_fatal, away.is_fatal, even.is_fatal) == (True, False, False)
     assert "member remove m2" in away.remedy
 
@@ -44,7 +44,7 @@ def test_a_master_is_believed_about_its_own_disk(condition: MemberCondition) -> 
     members, own = three(), three()
     members[2].active = False
     own[2].reason, own[2].problem = condition.reason, condition.problem
-    (finding,) = master_findings(members, {"2": own})
+    (finding,) = master_problems(members, {"2": own})
     assert finding.problem == f"master m2: {condition.problem}"
     assert "disk" in finding.remedy
 
@@ -53,13 +53,13 @@ def test_a_master_that_runs_behind_a_broken_link_is_not_to_be_started() -> None:
     members, own = three(), three()
     members[2].active, members[2].unreached, own[0].unreached = False, True, True
     views = {"0": members, "2": own}
-    (finding,) = master_findings(members, views)
+    (finding,) = master_problems(members, views)
     assert finding.problem == "master m2 runs, but does not follow the leader"
-    assert [each.problem for each in link_findings(views)] == [
+    assert [each.problem for each in link_problems(views)] == [
         "master m0 does not reach master m2 at h2:7071",
         "master m2 does not reach master m0 at h0:7071",
     ]
-    assert not list(link_findings({"0": members}))
+    assert not list(link_problems({"0": members}))
 
 
 def test_nodes_that_do_not_reach_a_master_which_runs() -> None:
@@ -70,7 +70,7 @@ def test_nodes_that_do_not_reach_a_master_which_runs() -> None:
         api.Detour(node="a", unreached=["h0:7070"], relay="m1"),
         api.Detour(node="c", unreached=["h1:7070"]),
     ]
-    assert [each.problem for each in detour_findings(detours, members)] == [
+    assert [each.problem for each in detour_problems(detours, members)] == [
         "nodes a, b do not reach master m0 at h0:7070, which leads; relayed by m1",
         "node c does not reach master m1 at h1:7070",
     ]
@@ -79,5 +79,5 @@ def test_nodes_that_do_not_reach_a_master_which_runs() -> None:
 def test_a_leader_that_only_the_doctor_misses_is_not_to_be_started() -> None:
     members = three()
     members[0].active = False
-    (finding,) = master_findings(members, {})
+    (finding,) = master_problems(members, {})
     assert finding.problem == "master m0 leads, but this machine does not reach it at h0:7070"

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.features.diagnosis.model.cluster import node_findings
+from orchestra.features.diagnosis.model.nodes import node_problems
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults, faults_in
 from orchestra.pb import core
 
@@ -16,7 +16,7 @@ def problems(**faults):
         network = {"type": "PodNetwork", "status": str(not own), "reason": reason, "message": message}
         conditions = [{"type": "Ready", "status": "True"}, network]
         nodes.append(core.Node(metadata={"name": name}, status={"conditions": conditions}))
-    return [finding.problem for finding in node_findings(nodes, absent=())]
+    return [finding.problem for finding in node_problems(nodes, absent=())]
 
 
 @pytest.mark.parametrize("fault_type", PathFaultType)
@@ -32,7 +32,7 @@ def test_a_fault_in_the_words_of_another_version_is_quoted(reason):
     node = core.Node(
         metadata={"name": "a"}, status={"conditions": [{"type": "Ready", "status": "True"}, network]}
     )
-    assert [each.problem for each in node_findings([node])] == [
+    assert [each.problem for each in node_problems([node])] == [
         "the pod network does not work on a (a says: b is silent)"
     ]
 
@@ -65,7 +65,7 @@ def test_a_node_that_is_not_ready_because_it_hears_nothing_is_told_from_one_that
     ]
     nodes = [core.Node(metadata={"name": name}) for name in "abc"]
     nodes[0].status.MergeFrom(core.NodeStatus(conditions=conditions))
-    assert [finding.problem for finding in node_findings(nodes)] == [
+    assert [finding.problem for finding in node_problems(nodes)] == [
         "node b is not ready: packets have come from there, but none arrives there",
         "node c is not ready",
     ]
@@ -89,5 +89,5 @@ def test_a_condition_is_read_as_it_was_written(pairs):
 )
 def test_a_machine_that_vouches_for_its_pods_need_not_be_switched_on(reason, advice):
     ready = {"type": "Ready", "status": "Unknown", "reason": reason}
-    (finding,) = node_findings([core.Node(metadata={"name": "n1"}, status={"conditions": [ready]})])
+    (finding,) = node_problems([core.Node(metadata={"name": "n1"}, status={"conditions": [ready]})])
     assert advice in finding.remedy

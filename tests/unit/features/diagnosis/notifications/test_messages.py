@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.features.diagnosis.control.notifications.apprise_process import load_service
 from orchestra.features.diagnosis.control.notifications.messages import fit, without_secrets
-from orchestra.objects.findings.finding import id_from_text
+from orchestra.objects.problems.problem import id_from_text
 
 # Apprise imports this module on the Pythons that still have it.
 pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")

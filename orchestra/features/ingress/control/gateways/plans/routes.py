@@ -262,7 +262,6 @@ def _attach(
         source=str(route.ref),
         created=route.created,
         hosts=hosts,
-        requires_sign_in=asks_for_sign_in(route.metadata.annotations),
     )
     if udp_ports and isinstance(variants.default, _StreamRules):
         plan.udp = UdpRoute(route.created, udp_ports, variants.default.backends)

@@ -1,15 +1,18 @@
 """The health check for the TLS certificates of Ingresses and Gateways.
 
 Orchestra can issue these itself, as cert-manager does, and writes their status into an annotation of the
-Ingress or Gateway. This module turns that status into a finding.
+Ingress or Gateway. This module turns that status into an observation.
 """
 
+from orchestra.features.diagnosis.control.formatting import sentence
+from orchestra.features.diagnosis.control.route_checks.observations import Cause, Observation
 from orchestra.features.ingress.model.https import CertificateStatus
-from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.printers.ages import human_duration
+from orchestra.pb import insight_v1_pb2 as pb
 
 _WARNING_SECONDS = 14 * 86400
+_PROBLEM_CHARS_MAX = 900
 
 
 def expiry_warning(begins: int, expires: int, now: int) -> str:
@@ -21,8 +24,8 @@ def expiry_warning(begins: int, expires: int, now: int) -> str:
     return f"expires in {human_duration(expires - now)}" if expires > now else "has expired"
 
 
-def certificate_finding(obj: ApiObject, status: CertificateStatus, now: int) -> Finding | None:
-    """Returns a finding if the certificate of an Ingress or a Gateway has a problem or expires soon.
+def certificate_fault(obj: ApiObject, status: CertificateStatus, now: int) -> Observation | None:
+    """Returns a fault if the certificate of an Ingress or a Gateway has a problem or expires soon.
 
     `now` is a Unix time in seconds. So are `status.begins` and `status.expires`, the certificate's notBefore
     and notAfter, which are 0 if there is no certificate.
@@ -33,12 +36,10 @@ def certificate_finding(obj: ApiObject, status: CertificateStatus, now: int) -> 
     if status.expires and not status.issuer:
         # The Secret has a certificate that Orchestra has not issued.
         remedy = f'renew the Secret "{status.secret}", or delete it so that Orchestra makes one'
-    when = expiry_warning(status.begins, status.expires, now)
-    if status.expires and when:
-        why = f": {status.problem}" if status.problem else ""
-        return Finding(f"{subject} {when}{why}", remedy, is_fatal=False)
-    return (
-        Finding(f"{subject} has a problem: {status.problem}", remedy, is_fatal=False)
-        if status.problem
-        else None
-    )
+    when = expiry_warning(status.begins, status.expires, now) if status.expires else ""
+    if not when and not status.problem:
+        return None
+    why = f": {status.problem[:_PROBLEM_CHARS_MAX]}" if status.problem else ""
+    text = sentence(f"{subject} {when or 'has a problem'}{why}")
+    state = pb.BUSY if status.expires > now else pb.BAD
+    return Observation(state, text, advice=sentence(remedy), cause=Cause.CERTIFICATE)

@@ -4,13 +4,13 @@ import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
-from orchestra.objects.findings.finding import Finding
+from orchestra.objects.problems.problem import Problem, Severity
 from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.objects.volumes.matching import CONFIRMING_PATCH
 from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING, NO_CLASS_FOLDER
 from orchestra.pb import storage
 
-# The leader keeps this annotation on a claim whose provisioned volume lacks its data: a problem and a remedy,
+# The leader keeps this annotation on a claim whose provisioned volume lacks its data: a cause and a remedy,
 # on two lines.
 DATA_MISSING: Final = "orchestra.dev/data-missing"
 # With the claim's uid as its value, this annotation ends that wait. The leader then removes it.
@@ -60,11 +60,11 @@ def lacks_folder(volume: storage.PersistentVolume) -> bool:
     return FOLDER_IS_MISSING.partition(",")[0] in volume.metadata.annotations.get(FAILURE, "")
 
 
-def of_claim(claim: storage.PersistentVolumeClaim) -> Finding | None:
-    """Returns the finding of a claim that waits for the data of a provisioned volume."""
-    problem, _, remedy = claim.metadata.annotations.get(DATA_MISSING, "").partition("\n")
+def of_claim(claim: storage.PersistentVolumeClaim) -> Problem | None:
+    """Returns the problem of a claim that waits for the data of a provisioned volume."""
+    cause, _, remedy = claim.metadata.annotations.get(DATA_MISSING, "").partition("\n")
     name = f"data/{claim.metadata.namespace}/{claim.metadata.name}"
-    return Finding(problem, remedy, is_fatal=False, id=name, is_outage=True) if problem else None
+    return Problem(name, Severity.PROBLEM, cause, remedy) if cause else None
 
 
 def lacks_class_folder(claim: storage.PersistentVolumeClaim) -> bool:
@@ -77,18 +77,18 @@ def waits_for_kept_volume(claim: storage.PersistentVolumeClaim) -> bool:
     return IN_KEPT_VOLUME in claim.metadata.annotations.get(DATA_MISSING, "")
 
 
-def of_folder(namespace: str, record: FolderRecord) -> Finding:
-    """Returns the finding of a record whose data is `missing`."""
+def of_folder(namespace: str, record: FolderRecord) -> Problem:
+    """Returns the problem of a record whose data is `missing`."""
     place = f"{record.path} on node {record.node} {record.missing}"
     if record.former_node:
         place += f", and the data was last in {record.former_path} on node {record.former_node}"
     if record.claim:
-        problem = f"claim {namespace}/{record.claim} lacks its data: {place}"
+        cause = f"claim {namespace}/{record.claim} lacks its data: {place}"
     else:
-        problem = f"the path {record.title or record.path} in namespace {namespace} lacks its data: {place}"
+        cause = f"the path {record.title or record.path} in namespace {namespace} lacks its data: {place}"
     fallback = remedy(namespace, record.claim or record.path, folder_steps(record), None)
     advice = in_use_remedy(record.missing) or record.remedy or fallback
-    return Finding(problem, advice, is_fatal=False, id=f"data/{namespace}/{record.key}", is_outage=True)
+    return Problem(f"data/{namespace}/{record.key}", Severity.PROBLEM, cause, advice)
 
 
 def in_use_remedy(text: str) -> str:
@@ -96,8 +96,8 @@ def in_use_remedy(text: str) -> str:
     return next((advice for why, advice in _IN_USE_REMEDIES.items() if why in text), "")
 
 
-def waiting_message(finding: Finding) -> str:
-    return f"{WAITS}{finding}"
+def waiting_message(problem: Problem) -> str:
+    return f"{WAITS}{problem}"
 
 
 def folder_steps(record: FolderRecord) -> list[str]:

@@ -1,4 +1,4 @@
-"""Finds broken webhooks and APIServices, for `orchestra doctor`.
+"""Finds broken webhooks and APIServices.
 
 The checks send each admission or conversion webhook a synthetic review, over the same path as a real write,
 and read the conditions of the APIServices. They write nothing.
@@ -7,7 +7,7 @@ and read the conditions of the APIServices. They write nothing.
 import asyncio
 import json
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.apiserver import ObjectStore
@@ -15,9 +15,12 @@ from orchestra.apiserver.admission.webhooks import advice, reviews
 from orchestra.apiserver.admission.webhooks.hooks import Hook, WebhookIndex
 from orchestra.apiserver.extension_client import FailureCause, RemoteError, failure_message, webhook_server
 from orchestra.control.controllers.node import webhook_pods
-from orchestra.objects.kinds import API_SERVICE, POD
+from orchestra.features.diagnosis.control.check import CheckContext, check
+from orchestra.features.diagnosis.control.permissions import right_to_list
+from orchestra.objects.kinds import API_SERVICE, CUSTOM_RESOURCE_DEFINITION, POD, Kind
 from orchestra.objects.kinds.resources import Resource
-from orchestra.pb import api_v1_pb2 as api
+from orchestra.objects.problems.problem import Problem, Severity
+from orchestra.objects.workloads.applications import ObjectName
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import WebhookClientConfig
@@ -38,8 +41,33 @@ _RULE_RESOURCES_MAX: Final = 64
 _UID: Final = "00000000-0000-4000-8000-000000000000"
 _NAME: Final = "orchestra-doctor"
 
-# A problem and its remedy. It is `fatal` if it makes writes fail.
-Fault = api.ExtensionFault
+
+@check("webhooks and APIServices", rest_seconds=30)
+async def extensions(cluster: CheckContext) -> AsyncIterator[Problem]:
+    for problem in await ExtensionChecks(cluster.objects).problems():
+        yield problem
+
+
+def _problem(
+    kind: Kind,
+    name: str,
+    cause: str,
+    remedy: str,
+    *,
+    hook: str = "",
+    is_fatal: bool = False,
+    is_quiet: bool = False,
+) -> Problem:
+    """A problem is fatal if it makes writes fail."""
+    return Problem(
+        "/".join(filter(None, (kind.kind.lower(), name, hook))),
+        Severity.FATAL if is_fatal else Severity.WARNING,
+        cause,
+        remedy,
+        subject=ObjectName("", name, kind.kind, kind.group),
+        is_quiet=is_quiet,
+        needs=(right_to_list(kind),),
+    )
 
 
 class ExtensionChecks:
@@ -49,7 +77,7 @@ class ExtensionChecks:
         self._objects = objects
         self._probe_slots = asyncio.Semaphore(_PROBES_AT_ONCE)
 
-    async def faults(self) -> list[Fault]:
+    async def problems(self) -> list[Problem]:
         """Returns the faults of admission webhooks, conversion webhooks and APIServices."""
         objects = self._objects
         configurations = await objects.review_dispatcher.configurations.refresh()
@@ -67,7 +95,7 @@ class ExtensionChecks:
             *(fault for each in services for fault in _api_service_faults(each)),
         ]
 
-    async def _check_admission(self, hook: Hook) -> Fault | None:
+    async def _check_admission(self, hook: Hook) -> Problem | None:
         client = hook.spec.clientConfig
         title = f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
         seconds = min(hook.spec.timeoutSeconds, PROBE_SECONDS)
@@ -82,19 +110,25 @@ class ExtensionChecks:
             if not deadlock_phrase:
                 return None
             namespace = client.service.namespace
-            return Fault(
-                problem=f"{title} {deadlock_phrase}: once all of them are gone, no new one can be created",
-                remedy=f"leave the namespace {namespace} out with a namespaceSelector: `orchestra edit "
+            return _problem(
+                hook.kind,
+                hook.configuration,
+                f"{title} {deadlock_phrase}: once all of them are gone, no new one can be created",
+                f"leave the namespace {namespace} out with a namespaceSelector: `orchestra edit "
                 f"{hook.kind.singular} {shlex.quote(hook.configuration)}`",
+                hook=hook.name,
+                is_quiet=True,
             )
         effect = "lets these writes pass unchecked" if hook.fails_open else "blocks these writes"
-        problem = f"{title} {_describe_failure(client, error)}. It {effect}: {_describe_writes(hook)}"
+        cause = f"{title} {_describe_failure(client, error)}. It {effect}: {_describe_writes(hook)}"
         if deadlock_phrase:
-            problem += f". No new pod of it can start, because it {deadlock_phrase}"
+            cause += f". No new pod of it can start, because it {deadlock_phrase}"
         remedy = advice.bypass_advice(hook, error.why) if deadlock_phrase else advice.remedy(hook, error.why)
-        return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
+        return _problem(
+            hook.kind, hook.configuration, cause, remedy, hook=hook.name, is_fatal=not hook.fails_open
+        )
 
-    async def _check_conversion(self, definition: Any) -> Fault | None:
+    async def _check_conversion(self, definition: Any) -> Problem | None:
         client = definition.webhook.clientConfig
         versions = definition.webhook.conversionReviewVersions
         request = {"uid": _UID, "desiredAPIVersion": definition.storage.api_version, "objects": []}
@@ -102,10 +136,12 @@ class ExtensionChecks:
         review = {"kind": "ConversionReview", "apiVersion": version, "request": request}
         if (error := await self._probe(client, json.dumps(review).encode(), PROBE_SECONDS)) is None:
             return None
-        return Fault(
-            problem=f'the conversion webhook of CustomResourceDefinition "{definition.name}" '
+        return _problem(
+            CUSTOM_RESOURCE_DEFINITION,
+            definition.name,
+            f'the conversion webhook of CustomResourceDefinition "{definition.name}" '
             f"{_describe_failure(client, error)}. Requests that need its objects in another version fail",
-            remedy=advice.conversion_remedy(definition.name, client, error.why),
+            advice.conversion_remedy(definition.name, client, error.why),
         )
 
     async def _probe(
@@ -210,15 +246,17 @@ def _join_first(texts: Sequence[str], separator: str) -> str:
     return separator.join(texts[:_LISTED_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
-def _api_service_faults(service: "apiregistration.APIService") -> Iterator[Fault]:
+def _api_service_faults(service: "apiregistration.APIService") -> Iterator[Problem]:
     spec = service.spec
     name = service.metadata.name
     namespace = shlex.quote(spec.service.namespace)
     for each in service.status.conditions:
         if (each.type, each.status) == ("Available", "False"):
-            yield Fault(
-                problem=f'APIService "{name}" is not available: {each.message or each.reason}. Requests for '
+            yield _problem(
+                API_SERVICE,
+                name,
+                f'APIService "{name}" is not available: {each.message or each.reason}. Requests for '
                 f"{spec.group}/{spec.version} fail, and tools that discover the API complain",
-                remedy=f"fix its server (see `orchestra get pods -n {namespace}`), "
+                f"fix its server (see `orchestra get pods -n {namespace}`), "
                 f"or remove it with `orchestra delete apiservice {name}`",
             )

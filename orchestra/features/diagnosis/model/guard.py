@@ -2,21 +2,39 @@
 
 import asyncio
 import contextlib
+import re
 import traceback
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from typing import Final, TypeVar
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.objects.problems.problem import Problem, Severity
 
 T = TypeVar("T")
 
 log = get_logger("diagnosis")
 
+# Begins the id of the problem about a check that has failed.
+FAILED_CHECK: Final = "check/"
+SEE_LEADERS_LOG: Final = "the log of the leading master has the details"
 _LOGGED_MAX: Final = 1000
 
 
-class Checks:
+def failed_checks(failures: Mapping[str, str], remedy: str = SEE_LEADERS_LOG) -> list[Problem]:
+    """Returns a problem for each item of `CheckGuard.failures`."""
+    return [
+        Problem(
+            FAILED_CHECK + re.sub(r"\W+", "-", name.lower()),
+            Severity.PROBLEM,
+            f"the check of {name} {what}",
+            remedy,
+        )
+        for name, what in sorted(failures.items())
+    ]
+
+
+class CheckGuard:
     """Runs checks, logs each distinct failure once with its traceback, and keeps the current failures.
 
     A check's name completes "the check of ...". Errors of the types `passes` are not caught. With

@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final
 
 from orchestra.objects import volumes
-from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, Kind
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.problems.problem import Problem, Severity
 from orchestra.objects.volumes import csi, links
 from orchestra.pb import core, storage
 
@@ -43,16 +43,16 @@ def undelete_command(claim: storage.PersistentVolumeClaim) -> str:
     return f"`orchestra volume undelete {claim.metadata.name} -n {claim.metadata.namespace}`"
 
 
-def finding_of(claim: storage.PersistentVolumeClaim, pod: core.Pod) -> Finding:
-    """Returns the finding of a claim that `is_doomed`, and that this pod holds."""
+def problem_of(claim: storage.PersistentVolumeClaim, pod: core.Pod) -> Problem:
+    """Returns the problem of a claim that `is_doomed`, and that this pod holds."""
     namespace = claim.metadata.namespace
     name = claim.metadata.name
-    return Finding(
+    return Problem(
+        f"data/{namespace}/{name}/deleted",
+        Severity.PROBLEM,
         f"claim {namespace}/{name} was deleted, and its data is erased when pod {pod.metadata.name} stops",
         f"to keep the claim and its data, run {undelete_command(claim)}. To erase them, delete the pod",
-        is_fatal=False,
-        id=f"data/{namespace}/{name}/deleted",
-        is_outage=True,
+        since=claim.metadata.deletionTimestamp.seconds,
     )
 
 
@@ -69,5 +69,5 @@ async def why_pods_must_stay(
             if claim is None or not claim.metadata.HasField("deletionTimestamp") or not claim.spec.volumeName:
                 continue
             if is_doomed(claim, await read(PERSISTENT_VOLUME, "", claim.spec.volumeName)):
-                return str(finding_of(claim, pod))
+                return str(problem_of(claim, pod))
     return ""

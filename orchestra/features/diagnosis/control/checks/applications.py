@@ -1,0 +1,169 @@
+"""The checks of applications: what is wrong now, and what has recently gone wrong."""
+
+from collections.abc import AsyncIterator, Iterator, Mapping
+from typing import Final
+
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.features.diagnosis.control import causes, health
+from orchestra.features.diagnosis.control.check import CheckContext, check
+from orchestra.features.diagnosis.control.cluster_index import IndexEntry
+from orchestra.features.diagnosis.control.formatting import command, sentence
+from orchestra.features.diagnosis.control.history.outages import outages_since
+from orchestra.features.diagnosis.control.permissions import right_to_list
+from orchestra.objects import kinds
+from orchestra.objects.kinds.families import WorkloadOrCronJob
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.pods.resources import amounts_of
+from orchestra.objects.problems.problem import Problem, Right, Severity
+from orchestra.objects.times import format_seconds
+from orchestra.objects.workloads.applications import STATIC_PODS, ObjectName, application_of_pod
+from orchestra.pb import batch, core
+from orchestra.pb import insight_v1_pb2 as pb
+
+# How long a past event is reported. A kill also ends with its pod, which a higher limit replaces.
+_OUTAGE_SECONDS: Final = 3600
+_KILL_SECONDS: Final = 86400
+
+
+def _id_of(application: ObjectName) -> str:
+    return f"{application.kind.lower()}/{application.name}"
+
+
+def _needs(application: ObjectName) -> tuple[Right, ...]:
+    return (right_to_list(application.workload or kinds.POD, application.namespace),)
+
+
+def _see_why(application: ObjectName) -> str:
+    if application.kind == STATIC_PODS:
+        return f"see `orchestra get pods -n {application.namespace}`"
+    return f"see `{command('why', application)}`"
+
+
+def _pods_in(cluster: CheckContext, entry: IndexEntry, state: int) -> Iterator[core.Pod]:
+    keys = sorted(key for key, row in entry.pods.items() if row.health.state == state)
+    return filter(None, (cluster.informers.find(kinds.POD, *key) for key in keys))
+
+
+def _dead_node_behind(entry: IndexEntry, workload: WorkloadOrCronJob | None, dead: Mapping[str, int]) -> str:
+    """Returns a node if the `dead` ones, which map to when they died, explain all bad pods. Otherwise ""."""
+    nodes = {row.node for row in entry.pods.values() if row.health.state == pb.BAD}
+    if "" in nodes and dead and workload is not None:
+        # An unschedulable pod may replace one of a dead node, unless its workload is younger than that.
+        last = max(dead, key=dead.__getitem__)
+        if workload.metadata.creationTimestamp.seconds <= dead[last]:
+            nodes = (nodes - {""}) or {last}
+    return min(nodes, default="") if nodes <= dead.keys() else ""
+
+
+@check("the applications", kinds.POD)
+async def present(cluster: CheckContext) -> AsyncIterator[Problem]:
+    await cluster.index.refresh()
+    bad = cluster.index.applications.bad()
+    dead = {}
+    largest: dict[str, int] = {}
+    for node in cluster.informers.of(kinds.NODE).list() if bad else ():
+        if not is_ready(node):
+            times = (
+                each.lastTransitionTime.seconds for each in node.status.conditions if each.type == "Ready"
+            )
+            dead[node.metadata.name] = max(times, default=0)
+        for resource, amount in amounts_of(node.status.allocatable).items():
+            largest[resource] = max(amount, largest.get(resource, 0))
+    for name, entry in bad:
+        # The check of routes reports an application that only they keep from answering.
+        if entry.health is not None and not entry.is_only_unreachable:
+            yield _problem_of(cluster, name, entry, entry.health.status, dead, largest)
+
+
+def _problem_of(
+    cluster: CheckContext,
+    name: ObjectName,
+    entry: IndexEntry,
+    status: str,
+    dead: Mapping[str, int],
+    largest: Mapping[str, int],
+) -> Problem:
+    kind = name.workload
+    workload = None if kind is None else cluster.informers.find(kind, name.namespace, name.name)
+    pod = next(_pods_in(cluster, entry, pb.BAD), None)
+    since = 0 if pod is None else health.unready_since_ns(pod) // NS_PER_SECOND
+    if pod is not None and name.kind != kinds.POD.kind:
+        status += f" ({entry.pods[name.namespace, pod.metadata.name].health.status})"
+    # A CronJob's failed pods may be those of a run long ago.
+    if pod is None and not isinstance(workload, batch.CronJob):
+        pod = next(_pods_in(cluster, entry, pb.FAILED), None)
+    if isinstance(workload, batch.CronJob):
+        succeeded = workload.status.lastSuccessfulTime.seconds
+        status += (
+            f". Its last success was at {format_seconds(succeeded)}"
+            if succeeded
+            else ". It has never succeeded"
+        )
+        pod = pod or causes.newest_failed(_pods_in(cluster, entry, pb.FAILED), after=succeeded)
+    cause = causes.Cause("")
+    if pod is not None:
+        cause = causes.of_pod(pod, name, largest)
+    elif workload is not None:
+        cause = causes.of_workload(workload)
+    node = _dead_node_behind(entry, workload, dead)
+    unwell = (key for key, row in entry.pods.items() if row.health.state in (pb.BAD, pb.FAILED))
+    return Problem(
+        _id_of(name),
+        Severity.PROBLEM,
+        f"{sentence(status)} {cause.text}",
+        cause.remedy or _see_why(name),
+        subject=name,
+        since=since,
+        affects=frozenset(ObjectName(*key, kinds.POD.kind) for key in unwell),
+        caused_by=node and f"node/{node}",
+        is_explained=True,
+        needs=_needs(name),
+    )
+
+
+def _is_bad(cluster: CheckContext, application: ObjectName) -> bool:
+    entry = cluster.index.applications.by_name.get(application)
+    return entry is not None and entry.health is not None and entry.health.state == pb.BAD
+
+
+@check("containers that ran out of memory", kinds.POD)
+async def kills(cluster: CheckContext) -> AsyncIterator[Problem]:
+    await cluster.index.refresh()
+    for key in sorted(cluster.index.oom_killed):
+        pod = cluster.informers.find(kinds.POD, *key)
+        kill = None if pod is None else health.last_oom_kill(pod)
+        if pod is None or kill is None or kill.time < cluster.now - _KILL_SECONDS:
+            continue
+        name = application_of_pod(pod, cluster.informers.find)
+        if not _is_bad(cluster, name):
+            cause = causes.of_oom_kill(pod, kill.container, name)
+            yield Problem(
+                f"{_id_of(name)}/oom",
+                Severity.WARNING,
+                cause.text,
+                cause.remedy or _see_why(name),
+                subject=name,
+                since=kill.time,
+                affects=frozenset([ObjectName.of(pod)]),
+                is_past=True,
+                needs=_needs(name),
+            )
+
+
+@check("past outages", kinds.POD)
+async def outages(cluster: CheckContext) -> AsyncIterator[Problem]:
+    for entry in outages_since(cluster.timeline, cluster.now - _OUTAGE_SECONDS):
+        name = ObjectName.from_ref(entry.subject)
+        kind = name.workload
+        workload = None if kind is None else cluster.informers.find(kind, name.namespace, name.name)
+        if workload is not None and workload.metadata.creationTimestamp.seconds < entry.time:
+            yield Problem(
+                f"{_id_of(name)}/outage",
+                Severity.WARNING,
+                f"{entry.text.removesuffix('.')}, until {format_seconds(int(entry.time))}",
+                f"see why in the dashboard's History, or with `orchestra events -n {name.namespace}`",
+                subject=name,
+                since=int(entry.time),
+                is_past=True,
+                needs=_needs(name),
+            )

@@ -1,0 +1,75 @@
+"""The checks of the nodes, and of the network between them."""
+
+from collections.abc import AsyncIterator
+from typing import Final
+
+from orchestra.aio.loading import import_in_thread
+from orchestra.aio.long_work import compute_in_thread_if
+from orchestra.features.diagnosis.control.check import CheckContext, check
+from orchestra.features.diagnosis.model.nodes import RUN_DOCTOR_THERE, node_problems, shared_warning
+from orchestra.features.diagnosis.model.paths import node_name
+from orchestra.features.mesh.control.assigner import assigner_of
+from orchestra.objects.kinds import NETWORK_POLICY, NODE
+from orchestra.objects.pods.network import why_no_policies
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.problems.problem import Problem, Severity
+
+# More nodes than this are checked in a thread.
+_FEW_NODES: Final = 200
+
+
+@check("the nodes", NODE)
+async def conditions(cluster: CheckContext) -> AsyncIterator[Problem]:
+    nodes = sorted(cluster.informers.of(NODE).list(), key=lambda node: node.metadata.name)
+    absent = {each.metadata.name for each in nodes if cluster.hub.session(each.metadata.name) is None}
+    for problem in await compute_in_thread_if(
+        len(nodes) > _FEW_NODES, lambda: list(node_problems(nodes, absent)), queue_name="insight"
+    ):
+        yield problem
+
+
+@check("the mesh", NODE, rest_seconds=5)
+async def mesh(cluster: CheckContext) -> AsyncIterator[Problem]:
+    assigner = assigner_of(cluster.hub)
+    if assigner.mesh is None and len(assigner.index.sizes) <= 1:
+        return
+    await import_in_thread("orchestra.features.mesh.control.administration")
+    from orchestra.features.mesh.control.administration import status
+    from orchestra.features.mesh.control.findings import MEMBER_OFFLINE
+
+    for each in (await status(assigner, cluster.hub.usage_queries)).findings:
+        # An offline node has a problem of its own.
+        is_repeated = each.reason == MEMBER_OFFLINE
+        yield Problem(
+            "/".join(filter(None, ("mesh", each.reason.lower(), each.node))),
+            Severity.FATAL if each.is_failure and not is_repeated else Severity.WARNING,
+            each.message,
+            each.advice,
+            subject=node_name(each.node) if each.node else None,
+            is_quiet=is_repeated,
+        )
+
+
+@check("network policies", NODE)
+async def policies(cluster: CheckContext) -> AsyncIterator[Problem]:
+    if not len(cluster.informers.of(NETWORK_POLICY)):
+        return
+    nodes = cluster.informers.of(NODE).iterate()
+    unable = {
+        each.metadata.name: why async for each in nodes if is_ready(each) and (why := why_no_policies(each))
+    }
+    if names := sorted(unable):
+        cause = f"it cannot enforce network policies, so it gets no pod that one selects: {unable[names[0]]}"
+        yield shared_warning("node/policies", names, cause, RUN_DOCTOR_THERE, is_quiet=True)
+
+
+@check("the ingress proxies", NODE)
+async def proxies(cluster: CheckContext) -> AsyncIterator[Problem]:
+    edge = cluster.sources.edge()
+    reports = {} if edge is None else edge.proxies.current_reports()
+    if failed := [name for name, report in reports.items() if report.problem]:
+        cause = f"it cannot serve routes: {reports[failed[0]].problem}"
+        yield shared_warning("node/proxy", failed, cause, RUN_DOCTOR_THERE)
+    if taken := [name for name, report in reports.items() if report.unserved_fronts and not report.problem]:
+        cause = f"its proxy {min(reports[taken[0]].unserved_fronts.values())}"
+        yield shared_warning("node/proxy-port", taken, cause, RUN_DOCTOR_THERE)

@@ -1,0 +1,1 @@
+"""`Problem`, and the problems of data, which masters, agents and commands all report."""
