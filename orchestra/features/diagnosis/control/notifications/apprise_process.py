@@ -4,6 +4,7 @@ It reads the URL and the message as a line of JSON from standard input, and prin
 It exits when its standard input closes, so that no message of a dead master follows those of the next leader.
 """
 
+import contextlib
 import json
 import logging
 import os
@@ -16,9 +17,15 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 import apprise
+from apprise.exception import AppriseException
 from apprise.plugins import url_to_dict
+from apprise.plugins.matrix import NotifyMatrix
 
-from orchestra.features.diagnosis.control.notifications.failures import Failure, describe_error
+from orchestra.features.diagnosis.control.notifications.failures import (
+    Failure,
+    describe_error,
+    describe_status,
+)
 from orchestra.features.diagnosis.control.notifications.messages import Message, fit
 from orchestra.features.diagnosis.model.notifications import FIXED_SERVER_SCHEMES
 
@@ -51,7 +58,7 @@ class _FailureListener(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         error = sys.exception()
         if status := re.search(r"error=([1-5][0-9][0-9])\b", record.getMessage()):
-            self.why = f"it answers with the HTTP status {status[1]}"
+            self.why = describe_status(int(status[1]))
         elif isinstance(error, smtplib.SMTPAuthenticationError):
             self.why = "the mail server refuses the user name or the password"
         elif isinstance(error, smtplib.SMTPResponseException):
@@ -99,15 +106,24 @@ def load_service(url: str) -> apprise.NotifyBase | Failure:
         target = "TOPIC, or ntfys://ntfy.sh/TOPIC" if scheme.startswith("ntfy") else "TARGET"
         example = f"{scheme}://USER:PASSWORD@HOST/{target}"
         return Failure(f"the URL names no server of its service: write {example}", is_invalid=True)
+    # Apprise follows all redirects or none, and would take a login page's 200 for a delivery.
     asset = apprise.AppriseAsset(
-        app_id="Orchestra", app_desc="Orchestra", image_url_mask="", async_mode=False
+        app_id="Orchestra", app_desc="Orchestra", image_url_mask="", async_mode=False, http_redirects=False
     )
     settings = {"cto": _SOCKET_SECONDS, "rto": _SOCKET_SECONDS, **settings}
     service = apprise.Apprise.instantiate(settings, asset=asset)
     return malformed if service is None else service
 
 
-def _send(url: str, message: Message | None) -> Failure | None:
+def _discover_home_server(matrix: NotifyMatrix) -> None:
+    """Matrix requires redirects here. These requests carry no credentials, and Apprise keeps the result."""
+    matrix.redirects = True
+    with contextlib.suppress(AppriseException):
+        matrix.server_discovery()  # type: ignore[no-untyped-call]
+    matrix.redirects = False
+
+
+def send(url: str, message: Message | None) -> Failure | None:
     service = load_service(url)
     if isinstance(service, Failure):
         return service
@@ -118,6 +134,8 @@ def _send(url: str, message: Message | None) -> Failure | None:
         service.user, service.password = (
             each and each.encode().decode("latin-1") for each in (service.user, service.password)
         )
+    if isinstance(service, NotifyMatrix) and service.mode == "off":
+        _discover_home_server(service)
     listener = _FailureListener(logging.WARNING)
     logging.getLogger("apprise").addHandler(listener)
     # A service without titles gets the title, with some markup, as a part of the body.
@@ -136,7 +154,7 @@ def _exit_with_master() -> None:
 def main() -> None:
     url, message = json.loads(sys.stdin.readline())
     threading.Thread(target=_exit_with_master, daemon=True).start()
-    json.dump(_send(url, Message(*message) if message else None), sys.stdout)
+    json.dump(send(url, Message(*message) if message else None), sys.stdout)
 
 
 if __name__ == "__main__":

@@ -11,7 +11,11 @@ from typing import Final
 from orchestra.aio.loading import import_in_thread
 from orchestra.base.system.trusted_authorities import requests_variables
 from orchestra.base.url_logins import with_login_for_latin1
-from orchestra.features.diagnosis.control.notifications.failures import Failure, describe_error
+from orchestra.features.diagnosis.control.notifications.failures import (
+    Failure,
+    describe_error,
+    describe_status,
+)
 from orchestra.features.diagnosis.control.notifications.messages import Message
 
 _MESSAGE_SECONDS: Final = 60
@@ -61,9 +65,10 @@ async def send_heartbeat(url: str) -> Failure | None:
         async with (
             asyncio.timeout(_HEARTBEAT_SECONDS),
             ClientSession(trust_env=True) as session,
-            session.get(with_login_for_latin1(url)) as response,
+            # A redirect may lead to a login page, which answers with 200.
+            session.get(with_login_for_latin1(url), allow_redirects=False) as response,
         ):
-            return None if response.ok else Failure(f"it answers with the HTTP status {response.status}")
+            return None if response.status < 300 else Failure(describe_status(response.status))
     except (ClientError, OSError, ValueError) as error:
         if type(error) is InvalidUrlClientError:
             return Failure("the URL is malformed", is_invalid=True)

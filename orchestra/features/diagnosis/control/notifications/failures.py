@@ -12,6 +12,12 @@ class Failure(NamedTuple):
     is_invalid: bool = False
 
 
+def describe_status(status: int) -> str:
+    if 300 <= status < 400:
+        return f"it redirects with the HTTP status {status}: give the final URL, which must need no sign-in"
+    return f"it answers with the HTTP status {status}"
+
+
 def describe_error(error: BaseException) -> str:
     cause: BaseException | None = error
     while cause is not None:
