@@ -119,7 +119,7 @@ async def _set_destination(
         hint = settings.escape_hint(typed_url.decode(errors="replace"), status.failure)
         raise OrchestraError(
             f'the destination "{name}" is saved, but its test has failed: {status.failure}{hint}\n'
-            f"The cluster keeps trying. To give up: orchestra notify remove {name}"
+            f"The cluster keeps using it. To give up: orchestra notify remove {name}"
         )
 
 

@@ -1,6 +1,7 @@
 """The program that sends one message with Apprise, which blocks and takes about 50 MB.
 
-It reads the URL and the message as a line of JSON from standard input, and prints a `Failure` or null.
+It reads the URL and the message as a line of JSON from standard input, and prints lines with a `Failure` or null.
+The last line counts, also if the process is killed while it waits for a recipient.
 It exits when its standard input closes, so that no message of a dead master follows those of the next leader.
 """
 
@@ -12,7 +13,7 @@ import re
 import smtplib
 import sys
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -21,12 +22,14 @@ from apprise.exception import AppriseException
 from apprise.plugins import url_to_dict
 from apprise.plugins.matrix import NotifyMatrix
 
+from orchestra.control.scheduling.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.notifications.failures import (
     Failure,
     describe_error,
     describe_status,
 )
 from orchestra.features.diagnosis.control.notifications.messages import Message, fit
+from orchestra.features.diagnosis.control.notifications.recipients import Recipients
 from orchestra.features.diagnosis.model.notifications import FIXED_SERVER_SCHEMES
 
 # Apprise's other services and parameters include some that run programs or read the master's files.
@@ -53,14 +56,19 @@ _SOCKET_SECONDS: Final = 15
 class _FailureListener(logging.Handler):
     """Apprise reports a failure only in its log, which it writes while it handles the exception."""
 
-    why = "the service has not accepted the message"
+    why = ""
 
     def emit(self, record: logging.LogRecord) -> None:
         error = sys.exception()
+        if record.levelno < logging.WARNING and not isinstance(error, smtplib.SMTPException):
+            return
         if status := re.search(r"error=([1-5][0-9][0-9])\b", record.getMessage()):
             self.why = describe_status(int(status[1]))
         elif isinstance(error, smtplib.SMTPAuthenticationError):
             self.why = "the mail server refuses the user name or the password"
+        elif isinstance(error, smtplib.SMTPRecipientsRefused):
+            code, _ = min(error.recipients.values())
+            self.why = f"the mail server refuses the recipient with the code {code}"
         elif isinstance(error, smtplib.SMTPResponseException):
             self.why = f"the mail server answers with the code {error.smtp_code}"
         elif error is not None:
@@ -123,7 +131,24 @@ def _discover_home_server(matrix: NotifyMatrix) -> None:
     matrix.redirects = False
 
 
-def send(url: str, message: Message | None) -> Failure | None:
+def _outcome(names: Sequence[str], reasons: Sequence[str]) -> Failure | None:
+    """Sums up why each recipient lacks the message. The reason is "" for one that has it."""
+    missed = {index: why for index, why in enumerate(reasons) if why}
+    if not missed:
+        return None
+    why = missed[min(missed)]
+    if len(missed) == len(names):
+        return Failure(why)
+    who = abbreviated_list([names[index] for index in missed])
+    return Failure(
+        f"{len(missed)} of {len(names)} recipients ({who}) missed a message: {why}", is_partial=True
+    )
+
+
+def send(
+    url: str, message: Message | None, on_progress: Callable[[Failure | None], None] = lambda _: None
+) -> Failure | None:
+    """`on_progress` gets the result that holds if no further recipient answers."""
     service = load_service(url)
     if isinstance(service, Failure):
         return service
@@ -136,14 +161,34 @@ def send(url: str, message: Message | None) -> Failure | None:
         )
     if isinstance(service, NotifyMatrix) and service.mode == "off":
         _discover_home_server(service)
-    listener = _FailureListener(logging.WARNING)
-    logging.getLogger("apprise").addHandler(listener)
     # A service without titles gets the title, with some markup, as a part of the body.
     room = min(service.body_maxlen, _BODY_BYTES_MAX) - len(message.title.encode()) - 32
     sender = apprise.Apprise()
     sender.add(service)
-    is_sent = sender.notify(fit(message.paragraphs, room), message.title, message.type, body_format="text")
-    return None if is_sent else Failure(listener.why)
+    body = fit(message.paragraphs, room)
+    recipients = Recipients(service)
+    names = recipients.masked_names()
+    reasons = [describe_error(TimeoutError())] * len(names)
+    for index in recipients.select_each():
+        reasons[index] = _why_not_sent(sender, body, message)
+        on_progress(_outcome(names, reasons))
+    return _outcome(names, reasons)
+
+
+def _why_not_sent(sender: apprise.Apprise, body: str, message: Message) -> str:
+    listener = _FailureListener()
+    logger = logging.getLogger("apprise")
+    # A mail server's refusal is logged only at this level.
+    logger.setLevel(logging.DEBUG)
+    logger.addHandler(listener)
+    is_sent = sender.notify(body, message.title, message.type, body_format="text")
+    logger.removeHandler(listener)
+    return "" if is_sent else listener.why or "the service has not accepted the message"
+
+
+def _print_result(failure: Failure | None) -> None:
+    sys.stdout.write(json.dumps(failure) + "\n")
+    sys.stdout.flush()
 
 
 def _exit_with_master() -> None:
@@ -154,7 +199,7 @@ def _exit_with_master() -> None:
 def main() -> None:
     url, message = json.loads(sys.stdin.readline())
     threading.Thread(target=_exit_with_master, daemon=True).start()
-    json.dump(send(url, Message(*message) if message else None), sys.stdout)
+    _print_result(send(url, Message(*message) if message else None, _print_result))
 
 
 if __name__ == "__main__":

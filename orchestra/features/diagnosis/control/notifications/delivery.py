@@ -39,21 +39,25 @@ async def send_message(url: str, message: Message | None) -> Failure | None:
         return Failure(f"the leading master cannot start a process: {error.strerror}")
     assert process.stdin is not None
     assert process.stdout is not None
+    result = b""
     try:
         process.stdin.write(json.dumps([url, message]).encode() + b"\n")
         async with asyncio.timeout(_MESSAGE_SECONDS):
-            output = await process.stdout.read()
+            async for line in process.stdout:
+                result = line
             await process.wait()
-        failure = json.loads(output)
     except TimeoutError as error:
-        return Failure(describe_error(error))
-    except ValueError:
-        return Failure(f"the sending process has ended with the code {process.returncode}")
+        if not result:
+            return Failure(describe_error(error))
     finally:
         process.stdin.close()
         with contextlib.suppress(ProcessLookupError):
             process.kill()
         await process.wait()
+    try:
+        failure = json.loads(result)
+    except ValueError:
+        return Failure(f"the sending process has ended with the code {process.returncode}")
     return None if failure is None else Failure(*failure)
 
 

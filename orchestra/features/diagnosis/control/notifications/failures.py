@@ -10,6 +10,8 @@ class Failure(NamedTuple):
     why: str
     # The settings are wrong, so a retry cannot help.
     is_invalid: bool = False
+    # Some recipients have got the message, so it must not be sent again.
+    is_partial: bool = False
 
 
 def describe_status(status: int) -> str:

@@ -249,38 +249,42 @@ class Channel:
                 self._record(await send_heartbeat(self.destination.url))
                 await asyncio.sleep(min(self._pause_seconds or _HEARTBEAT_SECONDS, _HEARTBEAT_SECONDS))
             else:
-                await self._send_due_message()
+                await self.send_due_message()
                 await asyncio.sleep(self._pause_seconds)
 
-    async def _send_due_message(self) -> None:
+    async def send_due_message(self) -> None:
         destination = self.destination
         is_tested = self.state.tested == destination.test
+        is_failing = self.state.failure and not self.state.is_partial
         batch = self.state.tracker.due(self.timing, self._now()) if is_tested else None
         if batch is not None:
             message = message_of(batch, destination.title, self._now(), self._is_deleted)
             failure = await send_message(destination.url, message)
-            if failure is None:
+            if failure is None or failure.is_partial:
                 self.state.tracker.delivered(batch, self._now())
             self._record(failure)
         # Only a success clears a failure, so a test replaces a failed message that has been muted since.
-        elif not is_tested or (self.state.failure and not self.state.tracker.waiting):
+        elif not is_tested or (is_failing and not self.state.tracker.waiting):
             message = greeting(destination.title, destination.after_seconds)
             self._record(await send_message(destination.url, message))
 
     def _record(self, failure: Failure | None) -> None:
         state = self.state
         self.has_attempted = True
+        state.is_partial = failure is not None and failure.is_partial
         if failure is None:
-            state.tested = self.destination.test
             state.failure = ""
             state.failing_since = 0
-            self._pause_seconds = 0
         else:
             if failure.why != state.failure:
                 log.warning("cannot notify", destination=self._name, why=failure.why)
             state.failure = failure.why
             state.failing_since = state.failing_since or self._now()
             self.is_invalid = failure.is_invalid
+        if failure is None or failure.is_partial:
+            state.tested = self.destination.test
+            self._pause_seconds = 0
+        else:
             longest = min(self.timing.after, _RETRY_SECONDS_MAX)
             self._pause_seconds = max(_RETRY_SECONDS_MIN, min(2 * self._pause_seconds, longest))
         self._on_attempt()

@@ -20,6 +20,8 @@ class ChannelState:
     # Why the last attempt has failed, and the Unix time since which all have. A success clears both.
     failure: str = ""
     failing_since: int = 0
+    # Whether that attempt has reached some of the recipients.
+    is_partial: bool = False
 
     def version(self) -> object:
         """Changes when the state must be stored. Texts do not count, since they have ages and counts."""
@@ -27,7 +29,7 @@ class ChannelState:
         progress = {
             key: (it.confirmed, it.told, it.told_at, it.ended) for key, it in incidents if it.confirmed
         }
-        return self.tested, self.failing_since, progress
+        return self.tested, self.failing_since, self.is_partial, progress
 
     def encode(self) -> bytes:
         incidents = [
@@ -46,7 +48,12 @@ class ChannelState:
             for key, each in self.tracker.incidents.items()
             if each.confirmed
         ]
-        fields = {"tested": self.tested, "failure": self.failure, "failing_since": self.failing_since}
+        fields = {
+            "tested": self.tested,
+            "failure": self.failure,
+            "failing_since": self.failing_since,
+            "is_partial": self.is_partial,
+        }
         return json.dumps({**fields, "incidents": incidents}, ensure_ascii=False).encode()
 
 
@@ -67,7 +74,11 @@ def decode_state(data: bytes) -> ChannelState:
                 told=Severity(each["told"]),
             )
         return ChannelState(
-            tracker, str(fields["tested"]), str(fields["failure"]), int(fields["failing_since"])
+            tracker,
+            str(fields["tested"]),
+            str(fields["failure"]),
+            int(fields["failing_since"]),
+            bool(fields.get("is_partial")),
         )
     except (KeyError, TypeError, OverflowError, RecursionError) as error:
         raise ValueError(f"the record is malformed: {error!r}") from None
