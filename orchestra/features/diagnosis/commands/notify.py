@@ -148,7 +148,9 @@ async def _heartbeat(session: Session) -> int:
     data = {"heartbeat": _read_url(session)}
     _parse(data)
     await _set_destination(session, "heartbeat", data, typed_url=data["heartbeat"], replaces=True)
-    session.print_line("heartbeat saved and sent; the cluster requests its URL every minute")
+    session.print_line(
+        f"heartbeat saved and sent; the cluster requests its URL every {settings.HEARTBEAT_SECONDS} s"
+    )
     return 0
 
 
@@ -306,7 +308,7 @@ _SUBCOMMANDS: Final = (
     ),
     Command(
         "notify heartbeat",
-        "Request a URL every minute, so that a monitor such as Healthchecks notices a dead cluster.",
+        f"Request a URL every {settings.HEARTBEAT_SECONDS} s, so that a monitor such as Healthchecks notices a dead cluster.",
         "[URL] [options]",
         examples="orchestra notify heartbeat https://hc-ping.com/UUID",
         run=_heartbeat,

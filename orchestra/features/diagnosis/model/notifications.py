@@ -19,6 +19,8 @@ DESTINATIONS_MAX: Final = 10
 MUTES_MAX: Final = 100
 URL_CHARS_MAX: Final = 4096
 AFTER_SECONDS_DEFAULT: Final = 120
+# Uptime Kuma alerts after 61 s by default. This leaves time for a request that hangs, and for its retry.
+HEARTBEAT_SECONDS: Final = 30
 _AFTER_SECONDS_MAX: Final = 86400
 _LABEL_CHARS_MAX: Final = 60
 # These services have one fixed server, and a token in place of the host.
@@ -34,7 +36,7 @@ class Destination:
     """The content of a destination's Secret."""
 
     url: str = field(repr=False)
-    # The URL gets a GET request every minute, and no messages.
+    # The URL gets a GET request every HEARTBEAT_SECONDS, and no messages.
     is_heartbeat: bool
     # How long a problem must last until it is sent.
     after_seconds: int

@@ -6,7 +6,7 @@ repeated if its leader dies before it has recorded the delivery.
 
 import asyncio
 import itertools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -40,7 +40,6 @@ log = get_logger("notifications")
 # The name of the destination's Secret follows.
 _KEY_PREFIX: Final = b"/orchestra/notifications/"
 _SAVE_RETRY_SECONDS: Final = 10
-_HEARTBEAT_SECONDS: Final = 60
 _RETRY_SECONDS_MIN: Final = 2
 _RETRY_SECONDS_MAX: Final = 300
 _numbers: Final = itertools.count()
@@ -237,20 +236,30 @@ class Channel:
         return self._clock.wall_ns() // NS_PER_SECOND
 
     async def run(self) -> None:
+        if self.destination.is_heartbeat:
+            await self.keep_beating(partial(send_heartbeat, self.destination.url))
+            return
         # An earlier release may have tested a URL that is invalid here. That must show before an alert.
-        if self.state.tested == self.destination.test and not self.destination.is_heartbeat:
+        if self.state.tested == self.destination.test:
             failure = await send_message(self.destination.url, None)
             if failure is not None and failure.is_invalid:
                 self._record(failure)
         while not self.is_invalid:
             await self.surveyed.wait()
             self.surveyed.clear()
-            if self.destination.is_heartbeat:
-                self._record(await send_heartbeat(self.destination.url))
-                await asyncio.sleep(min(self._pause_seconds or _HEARTBEAT_SECONDS, _HEARTBEAT_SECONDS))
-            else:
-                await self.send_due_message()
-                await asyncio.sleep(self._pause_seconds)
+            await self.send_due_message()
+            await asyncio.sleep(self._pause_seconds)
+
+    async def keep_beating(self, request: Callable[[], Awaitable[Failure | None]]) -> None:
+        """The period and the pause before a retry both count from the start of a request."""
+        loop = asyncio.get_running_loop()
+        while not self.is_invalid:
+            await self.surveyed.wait()
+            self.surveyed.clear()
+            began = loop.time()
+            self._record(await request())
+            pause = min(self._pause_seconds or settings.HEARTBEAT_SECONDS, settings.HEARTBEAT_SECONDS)
+            await asyncio.sleep(began + pause - loop.time())
 
     async def send_due_message(self) -> None:
         destination = self.destination
