@@ -48,6 +48,7 @@ _PARAMETERS: Final = (
 _PASSED_ON: Final = ("+", "-", ":")
 # The services that use HTTP's Basic authentication.
 _BASIC_SCHEMES: Final = ("apprise", "form", "hassio", "json", "ntfy", "signal")
+_IMPLICIT_TLS_PORT: Final = "465"
 _BODY_BYTES_MAX: Final = 16_000
 # With Apprise's 4 s, a slow server would accept a message that counts as failed, and get it again.
 _SOCKET_SECONDS: Final = 15
@@ -118,6 +119,8 @@ def load_service(url: str) -> apprise.NotifyBase | Failure:
     asset = apprise.AppriseAsset(
         app_id="Orchestra", app_desc="Orchestra", image_url_mask="", async_mode=False, http_redirects=False
     )
+    if scheme.startswith("mailto") and str(settings["port"]) == _IMPLICIT_TLS_PORT:
+        settings.setdefault("secure_mode", "ssl")
     settings = {"cto": _SOCKET_SECONDS, "rto": _SOCKET_SECONDS, **settings}
     service = apprise.Apprise.instantiate(settings, asset=asset)
     return malformed if service is None else service

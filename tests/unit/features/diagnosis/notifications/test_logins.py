@@ -88,6 +88,20 @@ def test_urls_without_a_doubt_stay_as_they_are(url):
     assert service_of(url).service_name
 
 
+@pytest.mark.parametrize(
+    ("url", "mode"),
+    [
+        ("mailtos://ada:sw0rd@own.test:465?smtp=mail.own.test", "ssl"),
+        ("mailtos://ada:sw0rd@own.test?port=465", "ssl"),
+        ("mailto://ada:sw0rd@own.test:465", "ssl"),
+        ("mailtos://ada:sw0rd@own.test:465?mode=starttls", "starttls"),
+        ("mailtos://ada:sw0rd@own.test", "starttls"),
+    ],
+)
+def test_mail_on_port_465_begins_with_tls(url, mode):
+    assert service_of(url).secure_mode == mode
+
+
 @pytest.mark.parametrize("password", CLEAR + UNCLEAR)
 def test_a_proxy_takes_any_password(password):
     escaped = with_escaped_proxy_login(f"http://ada@other.test:{password}@own.test:3128/")
