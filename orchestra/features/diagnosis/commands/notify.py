@@ -308,7 +308,8 @@ _SUBCOMMANDS: Final = (
     ),
     Command(
         "notify heartbeat",
-        f"Request a URL every {settings.HEARTBEAT_SECONDS} s, so that a monitor such as Healthchecks notices a dead cluster.",
+        f"Request a URL every {settings.HEARTBEAT_SECONDS} s, so that a monitor such as Healthchecks "
+        "notices a dead cluster.",
         "[URL] [options]",
         examples="orchestra notify heartbeat https://hc-ping.com/UUID",
         run=_heartbeat,

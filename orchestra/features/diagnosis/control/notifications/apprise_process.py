@@ -1,7 +1,7 @@
 """The program that sends one message with Apprise, which blocks and takes about 50 MB.
 
-It reads the URL and the message as a line of JSON from standard input, and prints lines with a `Failure` or null.
-The last line counts, also if the process is killed while it waits for a recipient.
+It reads the URL and the message as a line of JSON from standard input, and prints lines with a `Failure` or
+null. The last line counts, also if the process is killed while it waits for a recipient.
 It exits when its standard input closes, so that no message of a dead master follows those of the next leader.
 """
 
