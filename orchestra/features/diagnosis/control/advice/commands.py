@@ -63,8 +63,8 @@ def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple
         patch = three_way(type(source), original=before, modified=after, current=before)
         if not validate_update(changed, source):
             return patch_command(source, _without_element_order(patch))
-        changes_only_requests = _set_resources_command(source, changed) != ()
-        if changes_only_requests and not validate_update(changed, source, subresource="resize"):
+        changes_only_resources = _set_resources_command(source, changed) != ()
+        if changes_only_resources and not validate_update(changed, source, subresource="resize"):
             return patch_command(source, _without_element_order(patch), "--subresource", "resize")
         return ()
     if not subject.rolls and kind is not CRON_JOB:
@@ -94,7 +94,7 @@ def _without_element_order(patch: Any) -> Any:
 
 
 def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") -> tuple[str, ...]:
-    """Returns a `set resources` command if the sole change is to one container's requests, or else ()."""
+    """Returns a `set resources` command if the sole change is to one container's resources, or else ()."""
     old = resources_in(spec_of(source))
     new = resources_in(spec_of(changed))
     name = next((name for name in new if new[name] != old[name]), WHOLE_POD)
@@ -103,12 +103,12 @@ def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") 
         or edited(source, [lambda spec: resources_in(spec)[name].CopyFrom(new[name])]) != changed
     ):
         return ()
-    changed_requests = (
-        f"{key}={each.string}"
-        for key, each in new[name].requests.items()
-        if old[name].requests.get(key) != each
-    )
+    flags = []
+    for section in ("requests", "limits"):
+        before = getattr(old[name], section)
+        after = getattr(new[name], section)
+        if pairs := [f"{key}={each.string}" for key, each in after.items() if before.get(key) != each]:
+            flags.append(f"--{section}={','.join(sorted(pairs))}")
     # `-c` is needed only with several containers. `new` has one key for each container, plus WHOLE_POD.
     container = ("-c", name) if len(new) > 2 else ()
-    requests = f"--requests={','.join(sorted(changed_requests))}"
-    return ("set", "resources", target_of(source), *container, requests, "-n", source.metadata.namespace)
+    return ("set", "resources", target_of(source), *container, *flags, "-n", source.metadata.namespace)

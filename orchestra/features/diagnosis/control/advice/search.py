@@ -35,6 +35,12 @@ from orchestra.features.diagnosis.control.advice.request_sizing import (
 )
 from orchestra.features.diagnosis.control.advice.simulation import SimulationResult, simulate
 from orchestra.features.diagnosis.control.advice.subject import ReplacementOrder, SchedulingSubject
+from orchestra.features.diagnosis.control.advice.wrong_units import (
+    WrongUnit,
+    find_wrong_units,
+    is_absurd,
+    largest_allocatable,
+)
 from orchestra.objects.kinds import DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET, kind_of
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.objects.volumes import claim_names
@@ -76,6 +82,10 @@ class AdviceSearch:
         # The number of pods that get a node without any change.
         self._placed_count = outcome.placed
         self._work = 0
+        self._largest = largest_allocatable(model.nodes.values())
+        self._wrong_units = [
+            each for each in find_wrong_units(self._pod.spec, self._largest) if each.is_too_large
+        ]
 
     @property
     def is_cut_short(self) -> bool:
@@ -91,6 +101,7 @@ class AdviceSearch:
         nearest: by node name, the rejection reasons of the nodes that come closest to fitting.
         """
         unblocking = [change for reason in blockers for change in changes_for_blocker(reason)]
+        unblocking += self._applicable(map(self._correct_unit, self._wrong_units))
         found = [self._try_changes(unblocking)] if unblocking else []
         rollout_changes = list(self._raise_max_unavailable())
         for changes, scarce in self._combinations(nearest):
@@ -187,6 +198,8 @@ class AdviceSearch:
         It first tries the lowest possible caps, to see how many pods can be placed. Then it raises each cap
         as far as it can while that many pods are still placed.
         """
+        corrected = {each.resource for each in self._wrong_units}
+        scarce = [each for each in scarce if each not in corrected]
         ranges = {resource: self._possible_caps(resource) for resource in scarce}
         if not all(ranges.values()):
             return None
@@ -252,6 +265,16 @@ class AdviceSearch:
         text = f"lower the {resource} request{whose}{before} to {amount_text(resource, cap)}"
         return ProposedChange(text, impact, edit=cap_requests(resource, requested, cap))
 
+    def _correct_unit(self, wrong: WrongUnit) -> ProposedChange:
+        resources = resources_in(self._pod.spec)
+        written = resources[wrong.container].requests[wrong.resource].string
+        # `resources` has one key for each container, plus WHOLE_POD.
+        whose = f" of {wrong.container or 'the pod'}" if len(resources) > 2 else ""
+        text = f"correct the unit of the {wrong.resource} request{whose} from {written} to {wrong.request}"
+        if wrong.limit:
+            text += f", with a limit of {wrong.limit}"
+        return ProposedChange(text, ChangeImpact.SETTING, edit=wrong.correct)
+
     def _raise_max_unavailable(self) -> Iterator[ProposedChange]:
         """Yields a change of a Deployment's maxUnavailable that lets the rollout delete one more old pod."""
         subject = self._subject
@@ -295,12 +318,15 @@ class AdviceSearch:
             return None
         template_node = self._model.nodes[like]
         allocatable = amounts_of(template_node.status.allocatable)
+        pod = edited(self._pod, [each.edit for each in others if each.edit])
         # The pod's requests that exceed the allocatable resources of the existing node.
         enlarged = {
             name: amount
-            for name, amount in pod_amounts(self._pod.spec).items()
+            for name, amount in pod_amounts(spec_of(pod)).items()
             if amount > allocatable.get(name, 0)
         }
+        if any(is_absurd(name, amount, self._largest) for name, amount in enlarged.items()):
+            return None
         differences = []
         if enlarged:
             amounts = [f"{amount_text(name, amount)} of {name}" for name, amount in sorted(enlarged.items())]

@@ -81,6 +81,36 @@ def test_no_request_is_lowered_below_the_peak_but_an_idle_neighbours_may_be():
     ]
 
 
+def test_a_wrong_unit_is_corrected():
+    result = answered(deployment(on("", "web", cpu="500")), [node("pi1", cpu="4")])
+    assert advice_of(result) == [["correct the unit of the cpu request from 500 to 500m"]]
+    assert "    orchestra set resources deployment/web --requests=cpu=500m" in short_lines(result, "default")
+
+
+def test_a_wrong_unit_is_corrected_in_the_limit_from_which_the_request_comes():
+    wanting = on("", "web", memory="512Gi")
+    wanting.spec.containers[0].resources.limits["memory"].string = "512Gi"
+    subject = deployment(wanting)
+    subject.source.spec.template.spec.containers[0].resources.ClearField("requests")
+    lines = short_lines(answered(subject, [node("pi1", memory="4Gi")]), "default")
+    assert "    orchestra set resources deployment/web --limits=memory=512Mi" in lines
+
+
+def test_a_new_node_is_for_the_corrected_request():
+    result = answered(
+        deployment(on("", "web", cpu="500")), [node("pi1", cpu="4")], [on("pi1", "db", cpu="4")]
+    )
+    assert advice_of(result) == [
+        ["correct the unit of the cpu request from 500 to 500m", "add a node like pi1"]
+    ]
+
+
+@pytest.mark.parametrize(("cpu", "is_advised"), [("48", True), ("50k", False)])
+def test_only_a_node_that_could_exist_is_advised(cpu, is_advised):
+    result = answered(deployment(on("", "web", cpu=cpu)), [node("pi1", cpu="4")])
+    assert ("add a node" in str(advice_of(result))) is is_advised
+
+
 def test_scaling_down_is_no_remedy_for_a_refused_pod():
     draft = on("", "web-2")
     draft.metadata.uid = draft_uid("web-2")
