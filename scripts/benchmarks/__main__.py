@@ -41,6 +41,7 @@ from scripts.benchmarks import (
     security,
     services,
     startup,
+    status,
     store,
     transfers,
     volume_move,
@@ -124,6 +125,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "mirror_agent_growth_mb": mirrors.mirror_agent_growth_mb,
     "image_pull_ms": image_pull.image_pull_ms,
     "dashboard": dashboard.dashboard,
+    "status_ms": status.status,
     "small_machine": small_machine,
     "dns_per_s": dns.dns_per_s,
 }

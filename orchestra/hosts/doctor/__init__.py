@@ -2,6 +2,6 @@
 
 `orchestra doctor` checks the local machine, and `orchestra fleet up` each of its hosts. The shell script in
 `script.py` prints the properties of a machine, its "facts", and `facts.py` parses them. Pure functions then
-evaluate the facts, and return "findings": each is a problem with its remedy. Start at `host.py`, which has
+evaluate the facts, and return problems. Start at `host.py`, which has
 the checks of a single machine.
 """

@@ -263,10 +263,10 @@ sections:
         With `"false"`, the pod is never evicted by rebalancing, which spreads running pods over the nodes
         like Kubernetes' descheduler.
       see: how-to/maintenance.md#rebalance
-    orchestra.dev/follows-failure:
+    orchestra.dev/previous-run:
       where: Job
       by: the leader
-      means: The previous run of its CronJob has failed or was replaced, which `status` reports.
+      means: The scheduled time of its CronJob's previous run, by which `status` sees that that has not succeeded.
       see: how-to/doctor.md#what-is-reported
     orchestra.dev/replace-interrupted-pods:
       where: Job

@@ -16,8 +16,8 @@ INDEX_FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
 INDEX_IGNORED_FAILURES: Final = "batch.kubernetes.io/job-index-ignored-failure-count"
 # On a CronJob's Job, this annotation holds the time for which the Job was scheduled.
 SCHEDULED_AT: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
-# On a CronJob's Job: the run before it has not succeeded. That run's Job may have been deleted.
-FOLLOWS_FAILURE: Final = "orchestra.dev/follows-failure"
+# On a CronJob's Job: the scheduled time of the run before it, whose Job may have been deleted.
+PREVIOUS_RUN: Final = "orchestra.dev/previous-run"
 # On a Job, with the value "true": a pod that is deleted, evicted or stopped by a problem of its node is
 # replaced, and counts neither as a success nor as a failure. Without the annotation, a server that exits with
 # status 0 when its node is drained completes its Job.

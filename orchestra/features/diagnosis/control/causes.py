@@ -8,9 +8,15 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from orchestra.features.diagnosis.control import health
-from orchestra.features.diagnosis.control.explanations.containers import container_steps, explain_oom_kill
+from orchestra.features.diagnosis.control.advice.request_sizing import WHOLE_POD
+from orchestra.features.diagnosis.control.advice.wrong_units import find_wrong_units
+from orchestra.features.diagnosis.control.explanations.containers import (
+    SETTABLE,
+    container_steps,
+    explain_oom_kill,
+)
 from orchestra.features.diagnosis.control.explanations.mistakes import Symptoms, find_mistake
-from orchestra.features.diagnosis.control.formatting import sentence, with_command
+from orchestra.features.diagnosis.control.formatting import command, sentence, with_command
 from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import is_marked_node_lost
@@ -51,7 +57,7 @@ def newest_failed(pods: Iterable[core.Pod], after: int) -> core.Pod | None:
 def of_pod(pod: core.Pod, application: ObjectName, largest: Mapping[str, int]) -> Cause:
     """`largest` has the most of each resource that any node can give."""
     if not pod.spec.nodeName:
-        return Cause(sentence(unscheduled_message(pod)))
+        return _of_unscheduled(pod, application, largest)
     if is_marked_node_lost(pod):
         return Cause(f"Its node {pod.spec.nodeName} does not answer.")
     if pod.status.reason == "Evicted":
@@ -75,6 +81,17 @@ def of_pod(pod: core.Pod, application: ObjectName, largest: Mapping[str, int]) -
             )
         return _of_step(pod, step)
     return Cause("")
+
+
+def _of_unscheduled(pod: core.Pod, application: ObjectName, largest: Mapping[str, int]) -> Cause:
+    for wrong in find_wrong_units(pod.spec, largest):
+        if wrong.is_too_large:
+            amounts = {"requests": wrong.request, "limits": wrong.limit}
+            flags = [f"--{name}={wrong.resource}={amount}" for name, amount in amounts.items() if amount]
+            is_settable = application.kind in SETTABLE and wrong.container != WHOLE_POD
+            change = command("set resources", application, "-c", wrong.container, *flags)
+            return Cause(wrong.sentence, with_command("correct it", change if is_settable else ""))
+    return Cause(sentence(unscheduled_message(pod)))
 
 
 def of_oom_kill(pod: core.Pod, container: str, application: ObjectName) -> Cause:

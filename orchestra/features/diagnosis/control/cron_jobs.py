@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from orchestra.objects.schedules import Schedule, parse_schedule
+from orchestra.objects.times import format_seconds
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 
@@ -32,11 +33,13 @@ def lapse_of(cron: batch.CronJob, owned: Sequence[batch.Job]) -> Lapse | None:
     except ValueError:
         return Lapse(created, "Its schedule is invalid")
     running = [job for job in owned if jobs.finished_condition(job) is None]
-    for job in running:
-        began = job.metadata.creationTimestamp.seconds
-        if jobs.FOLLOWS_FAILURE in job.metadata.annotations and succeeded < began:
-            return Lapse(began, "Its previous run has not succeeded")
     scheduled = [job for job in running if jobs.SCHEDULED_AT in job.metadata.annotations]
+    # Times in this format sort like the moments that they name.
+    not_failed = {job.metadata.annotations[jobs.SCHEDULED_AT] for job in scheduled}
+    for job in scheduled:
+        previous = job.metadata.annotations.get(jobs.PREVIOUS_RUN, "")
+        if previous > format_seconds(succeeded) and previous not in not_failed:
+            return Lapse(job.metadata.creationTimestamp.seconds, "Its previous run has not succeeded")
     if scheduled:
         began = min(job.metadata.creationTimestamp.seconds for job in scheduled)
         deadline = _deadline(schedule, began, owned)
@@ -46,7 +49,9 @@ def lapse_of(cron: batch.CronJob, owned: Sequence[batch.Job]) -> Lapse | None:
         return None
     if status.lastScheduleTime.seconds > succeeded:
         return Lapse(status.lastScheduleTime.seconds, "Its last run has not succeeded")
-    due = schedule.next_after(max(succeeded, created))
+    # It may have been suspended until its last change.
+    changed = (each.time.seconds for each in cron.metadata.managedFields if not each.subresource)
+    due = schedule.next_after(max(succeeded, created, *changed))
     if due is None:
         return Lapse(created, "Its scheduled time never comes")
     return Lapse(due + _LATE_START_SECONDS, "Its run has not started")

@@ -125,6 +125,10 @@ def _ready_condition(node: core.Node) -> core.NodeCondition:
     return next((each for each in node.status.conditions if each.type == "Ready"), core.NodeCondition())
 
 
+def unready_since(node: core.Node) -> int:
+    return _ready_condition(node).lastTransitionTime.seconds
+
+
 def not_ready_text(node: core.Node) -> str:
     message = _ready_condition(node).message
     return f"it is not ready: {message}" if message else "it is not ready"
@@ -156,7 +160,7 @@ def _not_ready(node: core.Node, *, is_send_only: bool, is_fatal: bool) -> Proble
             f"`orchestra delete node {name}`"
         )
     severity = Severity.FATAL if is_fatal else Severity.PROBLEM
-    since = condition.lastTransitionTime.seconds
+    since = unready_since(node)
     return Problem(f"node/{name}", severity, cause, remedy, subject=node_name(name), since=since)
 
 

@@ -15,7 +15,7 @@ from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT, PATIENT_COMMAND
 from tests.integration.features.dashboard.visits import go, site_of, verdict
 from tests.integration.features.diagnosis.notifications.receiver import receiving
-from tests.integration.features.diagnosis.planted_faults import WAVES, Remedy, app, cron
+from tests.integration.features.diagnosis.planted_faults import WAVES, Remedy
 from tests.needs import needs, needs_pod_network
 from tests.waiting import until
 
@@ -52,7 +52,7 @@ class Trial:
     async def take(self, steps):
         for step in steps:
             if isinstance(step, Remedy):
-                step = next(each for each in self.commands() if each.startswith(step.start))  # noqa: PLW2901
+                step = next(each for each in self.commands() if each.startswith(step.start))
             if isinstance(step, dict):
                 await self.site.apply(self.namespace, step)
             elif isinstance(step, str):

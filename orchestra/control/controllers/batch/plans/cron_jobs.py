@@ -76,8 +76,8 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
         return CronPlan(next_time, notice=("Normal", "JobAlreadyActive", message))
     job = jobs.job_from(cron, name=job_name(cron, due))
     job.metadata.annotations[jobs.SCHEDULED_AT] = due_text
-    if _follows_failure(cron, owned, running, schedule):
-        job.metadata.annotations[jobs.FOLLOWS_FAILURE] = "true"
+    if previous := _last_scheduled_time(cron, owned):
+        job.metadata.annotations[jobs.PREVIOUS_RUN] = format_seconds(previous)
     if spec.HasField("startingDeadlineSeconds"):
         # Times that are older than the deadline do not count towards _MISSED_TIMES_MAX.
         last = max(last, now - spec.startingDeadlineSeconds)
@@ -86,18 +86,6 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
         advice = "Set or decrease .spec.startingDeadlineSeconds or check clock skew"
         notice = "Warning", "TooManyMissedTimes", f"too many missed start times. {advice}"
     return CronPlan(next_time, job, running if spec.concurrencyPolicy == "Replace" else (), notice)
-
-
-def _follows_failure(
-    cron: batch.CronJob, owned: Sequence[batch.Job], running: Sequence[batch.Job], schedule: Schedule
-) -> bool:
-    """Whether the last run that has ended, or is being replaced, has not succeeded."""
-    status = status_of(cron, owned)
-    succeeded = status.lastSuccessfulTime.seconds
-    if running and cron.spec.concurrencyPolicy != "Replace":
-        first = schedule.next_after(max(succeeded, cron.metadata.creationTimestamp.seconds))
-        return first is not None and first < min(map(scheduled_at, running))
-    return status.lastScheduleTime.seconds > succeeded
 
 
 def _missed_times(schedule: Schedule, after: int, now: int) -> int:

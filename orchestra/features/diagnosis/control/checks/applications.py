@@ -5,15 +5,16 @@ from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.diagnosis.control import causes, health
+from orchestra.features.diagnosis.control.advice.wrong_units import largest_allocatable
 from orchestra.features.diagnosis.control.check import CheckContext, check
 from orchestra.features.diagnosis.control.cluster_index import IndexEntry
 from orchestra.features.diagnosis.control.formatting import command, sentence
 from orchestra.features.diagnosis.control.history.outages import outages_since
 from orchestra.features.diagnosis.control.permissions import right_to_list
+from orchestra.features.diagnosis.model.nodes import unready_since
 from orchestra.objects import kinds
 from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.problems.problem import Problem, Right, Severity
 from orchestra.objects.times import format_seconds
 from orchestra.objects.workloads.applications import STATIC_PODS, ObjectName, application_of_pod
@@ -59,16 +60,9 @@ def _dead_node_behind(entry: IndexEntry, workload: WorkloadOrCronJob | None, dea
 async def present(cluster: CheckContext) -> AsyncIterator[Problem]:
     await cluster.index.refresh()
     bad = cluster.index.applications.bad()
-    dead = {}
-    largest: dict[str, int] = {}
-    for node in cluster.informers.of(kinds.NODE).list() if bad else ():
-        if not is_ready(node):
-            times = (
-                each.lastTransitionTime.seconds for each in node.status.conditions if each.type == "Ready"
-            )
-            dead[node.metadata.name] = max(times, default=0)
-        for resource, amount in amounts_of(node.status.allocatable).items():
-            largest[resource] = max(amount, largest.get(resource, 0))
+    nodes = cluster.informers.of(kinds.NODE).list() if bad else ()
+    dead = {node.metadata.name: unready_since(node) for node in nodes if not is_ready(node)}
+    largest = largest_allocatable(nodes)
     for name, entry in bad:
         # The check of routes reports an application that only they keep from answering.
         if entry.health is not None and not entry.is_only_unreachable:

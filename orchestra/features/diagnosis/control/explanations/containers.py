@@ -28,7 +28,7 @@ _SETUP_FAILURES: Final = (
     "FailedPrepareDynamicResources",
 )
 # The workloads whose pods `orchestra set` can change.
-_SETTABLE: Final = (
+SETTABLE: Final = (
     "Deployment",
     "StatefulSet",
     "DaemonSet",
@@ -190,5 +190,5 @@ def explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, applica
 
 
 def _advise_change(step: pb.Step, application: ObjectName, text: str, verb: str, *words: str) -> None:
-    commands = [command(verb, application, *words)] if application.kind in _SETTABLE else []
+    commands = [command(verb, application, *words)] if application.kind in SETTABLE else []
     step.advice.add(text=text, commands=commands)
