@@ -268,6 +268,11 @@ sections:
       by: the leader
       means: The scheduled time of its CronJob's previous run, by which `status` sees that that has not succeeded.
       see: how-to/doctor.md#what-is-reported
+    orchestra.dev/rescheduled:
+      where: CronJob
+      by: the masters
+      means: When one with `startingDeadlineSeconds` was resumed or got another schedule. `status` expects no earlier run.
+      see: how-to/doctor.md#what-is-reported
     orchestra.dev/replace-interrupted-pods:
       where: Job
       by: you, or `orchestra compose`

@@ -12,8 +12,9 @@ from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.job import describe_job_spec, job_warnings
 from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import format_seconds
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.objects.workloads.jobs import is_indexed
+from orchestra.objects.workloads.jobs import RESCHEDULED, is_indexed
 from orchestra.pb import batch, core, meta
 
 DOCS = {
@@ -62,6 +63,13 @@ class CronJobStrategy(Strategy[batch.CronJob]):
         set_if_absent(obj.spec, "failedJobsHistoryLimit", 1)
         if obj.spec.jobTemplate.spec.HasField("template"):
             set_pod_spec_defaults(self.pod_template(obj).spec)
+
+    def prepare_update(self, new: batch.CronJob, old: batch.CronJob, now_ns: int) -> None:
+        is_rescheduled = (old.spec.suspend and not new.spec.suspend) or old.spec.schedule != new.spec.schedule
+        if is_rescheduled and new.spec.HasField("startingDeadlineSeconds"):
+            new.metadata.annotations[RESCHEDULED] = format_seconds(now_ns // NS_PER_SECOND)
+        elif RESCHEDULED in old.metadata.annotations:
+            new.metadata.annotations[RESCHEDULED] = old.metadata.annotations[RESCHEDULED]
 
     def validate(self, errors: FieldErrors, obj: batch.CronJob) -> None:
         from orchestra.objects.validation.workload.jobs import validate_job_spec

@@ -18,6 +18,8 @@ INDEX_IGNORED_FAILURES: Final = "batch.kubernetes.io/job-index-ignored-failure-c
 SCHEDULED_AT: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 # On a CronJob's Job: the scheduled time of the run before it, whose Job may have been deleted.
 PREVIOUS_RUN: Final = "orchestra.dev/previous-run"
+# On a CronJob that may skip runs: when it was resumed or got its schedule. Earlier times were not missed.
+RESCHEDULED: Final = "orchestra.dev/rescheduled"
 # On a Job, with the value "true": a pod that is deleted, evicted or stopped by a problem of its node is
 # replaced, and counts neither as a success nor as a failure. Without the annotation, a server that exits with
 # status 0 when its node is drained completes its Job.

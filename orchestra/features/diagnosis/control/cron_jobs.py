@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from orchestra.objects.schedules import Schedule, parse_schedule
-from orchestra.objects.times import format_seconds
+from orchestra.objects.times import format_seconds, parse_time
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 
@@ -49,12 +49,17 @@ def lapse_of(cron: batch.CronJob, owned: Sequence[batch.Job]) -> Lapse | None:
         return None
     if status.lastScheduleTime.seconds > succeeded:
         return Lapse(status.lastScheduleTime.seconds, "Its last run has not succeeded")
-    # It may have been suspended until its last change.
-    changed = (each.time.seconds for each in cron.metadata.managedFields if not each.subresource)
-    due = schedule.next_after(max(succeeded, created, *changed))
+    due = schedule.next_after(max(succeeded, created, _rescheduled(cron)))
     if due is None:
         return Lapse(created, "Its scheduled time never comes")
     return Lapse(due + _LATE_START_SECONDS, "Its run has not started")
+
+
+def _rescheduled(cron: batch.CronJob) -> int:
+    try:
+        return parse_time(cron.metadata.annotations.get(jobs.RESCHEDULED, "")).seconds
+    except ValueError:
+        return 0
 
 
 def _deadline(schedule: Schedule, began: int, owned: Sequence[batch.Job]) -> int | None:

@@ -162,3 +162,37 @@ async def test_all_five_places_agree(wave, tmp_path, disks):
         lasting = [each for each in receiver.problems() if "oom-once" not in each]
         await until(receiver.recoveries, lambda found: len(found) >= len(lasting))
         assert len(set(receiver.problems())) == len(receiver.problems())
+
+
+async def test_a_healthy_cluster_under_rollouts_and_cron_jobs_reports_nothing():
+    recreated = app()
+    recreated["spec"]["strategy"] = {"type": "Recreate"}
+    workloads = {
+        "rolling": app(),
+        "recreated": recreated,
+        "stateful": app(kind="StatefulSet"),
+        "daemon": app(kind="DaemonSet"),
+    }
+    cron_jobs = {
+        "overlapping": cron("sleep 4", 3),
+        "waiting": cron("sleep 4", 3, concurrencyPolicy="Forbid"),
+        "forgetful": cron("true", 3, successfulJobsHistoryLimit=0),
+    }
+    async with site_of(None, 1) as site:
+        for name, manifest in (workloads | cron_jobs).items():
+            await site.run(f"create namespace {name}")
+            await site.apply(name, manifest)
+
+        async def roll_out():
+            for name, manifest in [*workloads.items()] * 3:
+                for verb in ("restart", "status"):
+                    await site.run(f"rollout {verb} {manifest['kind']}/app -n {name}")
+            await until(lambda: site.run("get jobs -n waiting"), lambda out: out.count("Complete") >= 2)
+
+        async def look():
+            assert not (await site.client.summary()).problems
+            return rolling.done()
+
+        async with asyncio.TaskGroup() as group:
+            rolling = group.create_task(roll_out())
+            await until(look)
