@@ -92,6 +92,7 @@ async def start_tree(
     start("plugins", parts.plugins)
     start("cdi-specs", parts.devices.follow_cdi_specs)
     start("volumes", parts.provisioner.run)
+    start("copy-checks", partial(_check_copies, parts))
     start("disks", parts.disks.run)
     start("disk-health", parts.disk_monitor.run)
     start("failed-disk-pods", partial(release_deleted_pods, parts.disk_monitor, parts.registry))
@@ -190,6 +191,15 @@ async def _wait_for_first_drbd_volume(parts: AgentParts) -> None:
     catalog = parts.context.volumes
     await catalog.wait_for(lambda: any(map(volumes.is_mirrored, catalog.volumes.values())))
     parts.drbd.needed.set()
+
+
+async def _check_copies(parts: AgentParts) -> None:
+    catalog = parts.context.volumes
+    await catalog.wait_for(lambda: bool(catalog.volumes))
+    from orchestra_agent.volumes.persistent_volumes.copy_checks import check_copies
+
+    settings = parts.context.settings
+    await check_copies(settings.name, settings.data_dir, catalog, parts.session.outbox.report_volume)
 
 
 async def _remove_abandoned_restores(parts: AgentParts) -> None:

@@ -831,6 +831,12 @@ sections:
         The record of the volume's snapshots, its replica, and its tasks that copy data, such as a move to
         another node.
       see: how-to/volume-copies.md
+    orchestra.dev/missing-copies:
+      where: PersistentVolume
+      by: the leader
+      means: >-
+        The snapshots and the replica that their nodes do not find on their disks, as `NODE/FOLDER`.
+      see: how-to/volume-copies.md#snapshot-and-restore
     orchestra.dev/moved-to-class:
       where: PersistentVolume, PersistentVolumeClaim
       by: the leader

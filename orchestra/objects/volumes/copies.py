@@ -11,6 +11,7 @@ its hold. The field names of the dataclasses here are the keys of that JSON.
 """
 
 import json
+from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, TypeVar
 
@@ -21,6 +22,9 @@ from orchestra.pb import storage
 T = TypeVar("T")
 
 COPIES: Final = "orchestra.dev/copies"
+# The copies that their nodes do not find on their disks, as NODE/FOLDER, separated by commas. They stay in
+# the record, because a replaced disk looks like one that is not mounted.
+MISSING_COPIES: Final = "orchestra.dev/missing-copies"
 # The name of the built-in StorageClass with replicated volumes. It has REPLICATED_PARAMETERS.
 REPLICATED_CLASS: Final = "replicated"
 # Parameters of a StorageClass: the interval between copies to the replica, and how long the volume's node
@@ -168,7 +172,7 @@ class Copies:
     chores: list[Cleanup] = field(default_factory=list)
 
     def all(self) -> list[Copy]:
-        """Returns all copies that can be restored: the replica and the snapshots."""
+        """Returns the replica and the snapshots, also the missing ones."""
         return [self.replica, *self.snapshots] if self.replica else list(self.snapshots)
 
     def named(self, name: str) -> Copy | None:
@@ -245,6 +249,31 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
             annotations[name] = value
         else:
             annotations.pop(name, None)
+
+
+def missing_folders(volume: storage.PersistentVolume, node: str) -> set[str]:
+    """Returns the folders of the copies that a node has last reported as missing."""
+    entries = volume.metadata.annotations.get(MISSING_COPIES, "").split(",")
+    return {each.removeprefix(f"{node}/") for each in entries if each.startswith(f"{node}/")}
+
+
+def set_missing_folders(volume: storage.PersistentVolume, node: str, folders: Collection[str]) -> None:
+    """Replaces a node's report, and drops the entries of removed copies. Raises: BadRequest."""
+    entries = [
+        f"{each.node}/{each.folder}"
+        for each in read_copies(volume).all()
+        if each.folder in (folders if each.node == node else missing_folders(volume, each.node))
+    ]
+    volume.metadata.annotations.pop(MISSING_COPIES, None)
+    if entries:
+        volume.metadata.annotations[MISSING_COPIES] = ",".join(entries)
+
+
+def why_missing(volume: storage.PersistentVolume, copy: Copy, has_node: Callable[[str], bool]) -> str:
+    """Returns "" for a copy that is not known to be missing, such as one on a node that is off."""
+    if not has_node(copy.node):
+        return "its node was deleted"
+    return "not on its node's disk" if copy.folder in missing_folders(volume, copy.node) else ""
 
 
 def _hold_reason(task: Task | None) -> str:

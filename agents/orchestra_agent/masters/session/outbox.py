@@ -41,7 +41,8 @@ class AgentOutbox:
         self._changed = changed
         # Both are keyed by uid.
         self._pods: dict[str, wire.PodReport] = {}
-        self._volumes: dict[str, wire.VolumeReport] = {}
+        # By uid, and by whether the report is about copies.
+        self._volumes: dict[tuple[str, bool], wire.VolumeReport] = {}
         # By namespace and path.
         self._folders: dict[tuple[str, str], wire.FolderReport] = {}
         self._events: deque[core.Event] = deque(maxlen=_EVENTS_MAX)
@@ -118,7 +119,7 @@ class AgentOutbox:
 
     def report_volume(self, report: wire.VolumeReport) -> None:
         """Queues the result of creating or deleting a volume's storage, in place of an older unsent one."""
-        self._volumes[report.uid] = report
+        self._volumes[report.uid, report.HasField("missing_copies")] = report
         self._changed.set()
 
     def report_folder(self, path: str, report: wire.FolderReport) -> None:

@@ -25,6 +25,7 @@ from orchestra.informers import BY_NODE, Informers
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NAMESPACE, PERSISTENT_VOLUME, POD
 from orchestra.objects.times import ns_of
+from orchestra.objects.volumes.copies import set_missing_folders
 from orchestra.objects.volumes.failover_readiness import claim_of
 from orchestra.objects.volumes.versions import FAILURE, FOUND
 from orchestra.pb import agent_v1_pb2 as agent
@@ -34,7 +35,7 @@ log = get_logger("agents")
 
 _FAILURE_CHARS_MAX: Final = 1000
 # A report with a record is dropped if this many reports are already waiting. Other reports need no limit: at
-# most one waits for each volume, and that volume must be in the store.
+# most two wait for each volume, and that volume must be in the store.
 _RECORD_QUEUE_MAX: Final = 4096
 
 
@@ -51,6 +52,9 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
             sorted({node, *volumes.listed_nodes(volume, volumes.ERASED_ON)})
         )
         return True
+    if report.HasField("missing_copies"):
+        set_missing_folders(volume, node, report.missing_copies.folders)
+        return True
     if node == volumes.node_of(volume) and report.provided == volume.spec.capacity["storage"].string:
         # Pods wait for this annotation, which has the size with which the node has set up the volume.
         annotations[volumes.PROVIDED] = report.provided
@@ -66,8 +70,7 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
 class VolumeReportWriter:
     """Writes the VolumeReports of one agent's session to the store.
 
-    It queues at most one report for each volume. `restored_ns` is the wall time of the store's last restore
-    from a backup, or None.
+    `restored_ns` is the wall time of the store's last restore from a backup, or None.
     """
 
     def __init__(
@@ -85,10 +88,10 @@ class VolumeReportWriter:
         self._volumes = informers.of(PERSISTENT_VOLUME)
         self._recorder = recorder
         self._node = node
-        # The newest unwritten report of each volume, by name.
-        self._waiting: dict[str, agent.VolumeReport] = {}
-        # The volumes whose report is being written, or waits to be tried again.
-        self._writing: set[str] = set()
+        # The newest unwritten report of each volume, by its name and by whether it is about copies.
+        self._waiting: dict[tuple[str, bool], agent.VolumeReport] = {}
+        # The reports that are being written, or wait to be tried again.
+        self._writing: set[tuple[str, bool]] = set()
         self._backoff = Backoff(50, 2000, rng=objects.rng)
         self._wake = asyncio.Event()
 
@@ -109,7 +112,7 @@ class VolumeReportWriter:
             return
         if report.failure and volume is not None:
             self._recorder.record(volume, "Warning", "VolumeFailed", report.failure, host=self._node)
-        self._waiting[report.name] = report
+        self._waiting[report.name, report.HasField("missing_copies")] = report
         self._wake.set()
 
     async def run(self) -> None:
@@ -117,11 +120,12 @@ class VolumeReportWriter:
         await run_workers(self._step, count=1, author=authors.node_author(self._node))
 
     async def _step(self) -> None:
-        while (name := next((each for each in self._waiting if each not in self._writing), None)) is None:
+        while (key := next((each for each in self._waiting if each not in self._writing), None)) is None:
             self._wake.clear()
             await self._wake.wait()
-        report = self._waiting.pop(name)
-        self._writing.add(name)
+        report = self._waiting.pop(key)
+        name = report.name
+        self._writing.add(key)
         try:
             await self._write(report)
         except (NotFound, PreconditionFailed):
@@ -132,13 +136,13 @@ class VolumeReportWriter:
                 log.warning("a volume report is refused", node=self._node, volume=name, why=error)
             else:
                 log.debug("cannot write a volume report yet", node=self._node, why=error)
-                self._waiting.setdefault(name, report)
+                self._waiting.setdefault(key, report)
                 # During this sleep, another task writes the reports of other volumes.
                 await sleep_with_replacement(self._backoff.next_ms() / 1000)
         else:
             self._backoff.reset()
         finally:
-            self._writing.discard(name)
+            self._writing.discard(key)
             self._wake.set()
 
     async def _write(self, report: agent.VolumeReport) -> None:

@@ -141,9 +141,8 @@ class MissingDataReconciler:
             if not await self._start_empty(claim, lost, kept):
                 return _AGAIN
         elif lost is not None:
-            text = plans.lost_volume_text(
-                lost, await self._backups(claim.metadata.namespace), has_node=has_node
-            )
+            backups = await self._backups(claim.metadata.namespace)
+            text = plans.lost_volume_text(lost, backups, lambda node: self._nodes.get("", node) is not None)
         elif kept is not None:
             text = plans.kept_volume_text(claim, kept)
         if annotations.get(DATA_MISSING, "") != text or START_EMPTY in annotations:

@@ -6,9 +6,10 @@ A controller in the leader does the work.
 """
 
 import time
+from collections.abc import Callable
 from typing import Final
 
-from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.errors import Forbidden, OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, Flag
@@ -17,10 +18,11 @@ from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.features.volume_copies.tasks.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.objects import volumes
-from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.printers.storage import storage_size_text
 from orchestra.objects.problems.deleted_claims import is_doomed, undelete_command
+from orchestra.objects.problems.missing_data import lacks_folder
 from orchestra.objects.volumes import drbd, links, snapshots
 from orchestra.objects.volumes.copies import (
     CONVERT,
@@ -33,6 +35,7 @@ from orchestra.objects.volumes.copies import (
     Copy,
     Task,
     read_copies,
+    why_missing,
 )
 from orchestra.objects.volumes.copies import title as describe_task
 from orchestra.objects.volumes.drbd import OVERWRITTEN_ON, why_not_redundant
@@ -167,11 +170,27 @@ def _age(copy: Copy) -> str:
     return time_since_ns(copy.time * NS_PER_SECOND, time.time_ns())
 
 
-def _copy_row(copy: Copy) -> list[str]:
+async def _node_check(session: Session) -> Callable[[str], bool]:
+    """Returns a test of whether a node exists. For a user who may not list the nodes, all do."""
+    try:
+        names = {each.metadata.name for each in (await session.client.list(NODE, namespace="")).items}
+    except Forbidden:
+        return lambda _: True
+    return lambda name: name in names
+
+
+def _copy_row(copy: Copy, why: str) -> list[str]:
     # The size and the checksum are computed while files are copied. So they are missing if the volume's old
     # folder was just kept as a snapshot (after a restore) or as the replica (after a move), for example.
     size = size_text(copy.size) if copy.checksum else "<unknown>"
-    return [copy.name, copy.node, size, copy.checksum[:16] or "<none>", _age(copy)]
+    return [
+        copy.name,
+        copy.node,
+        size,
+        copy.checksum[:16] or "<none>",
+        _age(copy),
+        f"missing: {why}" if why else "kept",
+    ]
 
 
 def _redundancy(volume: storage.PersistentVolume) -> str:
@@ -198,10 +217,22 @@ def _mirror_table(volume: storage.PersistentVolume, *, headers: bool) -> str:
     return plain_table(["NODE", "REPLICA", "COMPARED", "STATUS"], [row], headers=headers)
 
 
-def _volume_row(volume: storage.PersistentVolume, claim: storage.PersistentVolumeClaim | None) -> list[str]:
+def _volume_row(
+    volume: storage.PersistentVolume,
+    claim: storage.PersistentVolumeClaim | None,
+    has_node: Callable[[str], bool],
+) -> list[str]:
     copies = read_copies(volume)
     spec = volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
+    if not volumes.is_mirrored(volume) and (lacks_folder(volume) or not has_node(volumes.node_of(volume))):
+        status += ", data missing"
+    if copies.replica and why_missing(volume, copies.replica, has_node):
+        copies.replica = None
+        status += ", replica missing"
+    kept_count = sum(not why_missing(volume, each, has_node) for each in copies.snapshots)
+    if missing_count := len(copies.snapshots) - kept_count:
+        status += f", {missing_count} of {len(copies.snapshots)} snapshots missing"
     if volumes.is_mirrored(volume):
         status += f", {_redundancy(volume)}"
     # If a volume's node fails, the replica normally takes the volume's place. This annotation is set while
@@ -227,7 +258,7 @@ def _volume_row(volume: storage.PersistentVolume, claim: storage.PersistentVolum
         storage_size_text(spec.capacity),
         spec.storageClassName or "<none>",
         _second_copy(volume, copies),
-        str(len(copies.snapshots)),
+        str(kept_count),
         describe_progress(copies.task) if copies.task else status,
     ]
 
@@ -235,11 +266,12 @@ def _volume_row(volume: storage.PersistentVolume, claim: storage.PersistentVolum
 async def _list(session: Session) -> int:
     """Lists the volumes, or the replica and the snapshots of one claim."""
     (claim,) = _parse_arguments(session, "[CLAIM]")
+    has_node = await _node_check(session)
     if claim:
-        columns = ["SNAPSHOT", "NODE", "SIZE", "CHECKSUM", "AGE"]
+        columns = ["SNAPSHOT", "NODE", "SIZE", "CHECKSUM", "AGE", "STATUS"]
         empty_message = f'Claim "{claim}" has no snapshots.'
         volume = await _claimed_volume(session, claim).fetch()
-        rows = [_copy_row(copy) for copy in read_copies(volume).all()]
+        rows = [_copy_row(copy, why_missing(volume, copy, has_node)) for copy in read_copies(volume).all()]
         if volumes.is_mirrored(volume):
             session.write(
                 _mirror_table(volume, headers=not session.options.no_headers) + ("\n" if rows else "")
@@ -256,7 +288,7 @@ async def _list(session: Session) -> int:
         provisioned = [each for each in found.items if volumes.node_of(each)]
         rows = []
         for volume in provisioned:
-            own = _volume_row(volume, claims.get(volume.spec.claimRef.uid))
+            own = _volume_row(volume, claims.get(volume.spec.claimRef.uid), has_node)
             rows += [own, *([*each.split("/"), *own[2:]] for each in links.sharing_claims(volume))]
         rows.sort()
         empty_message = "No volumes found."

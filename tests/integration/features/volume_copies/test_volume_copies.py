@@ -144,6 +144,10 @@ async def test_a_volume_is_snapshotted_moved_and_restored(tmp_path):
         assert "before-restore-" in await db.type("ls data")
         assert [path.read_text() for path in db.home(there).glob("snapshots/*/middle")] == ["spoilt"]
 
+        (db.home(here) / "snapshots").rename(tmp_path / "unplugged")
+        await until(lambda: db.type("ls"), lambda out: "1 of 2 snapshots missing" in out)
+        (tmp_path / "unplugged").rename(db.home(here) / "snapshots")
+
         await db.type("rm data one")
         await db.until(lambda copies: not copies.chores)
         assert not db.home(here).exists()

@@ -1,6 +1,6 @@
 """Decides which claims lack their data and which records of folders to forget, and words all remedies."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
@@ -9,7 +9,7 @@ from orchestra.objects import volumes
 from orchestra.objects.problems import missing_data
 from orchestra.objects.problems.missing_data import GoodBackup
 from orchestra.objects.volumes import matching
-from orchestra.objects.volumes.copies import read_copies
+from orchestra.objects.volumes.copies import read_copies, why_missing
 from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.objects.volumes.folder_uses import COMPOSE_PREFIX
 from orchestra.objects.volumes.host_paths import is_within
@@ -38,11 +38,12 @@ def lacks_data(volume: storage.PersistentVolume, *, has_node: bool) -> bool:
 
 
 def lost_volume_text(
-    volume: storage.PersistentVolume, backups: Iterable[GoodBackup], *, has_node: bool
+    volume: storage.PersistentVolume, backups: Iterable[GoodBackup], node_exists: Callable[[str], bool]
 ) -> str:
     """Returns the claim's annotation DATA_MISSING for a volume that `lacks_data`."""
     claim = volume.spec.claimRef
     node = volumes.node_of(volume)
+    has_node = node_exists(node)
     if has_node:
         why = f"{volume.metadata.annotations[FAILURE].partition(': ')[0]} on node {node}"
         step = "mount its disk or put the folder back"
@@ -50,7 +51,11 @@ def lost_volume_text(
         why = f"it was on node {node}, which no longer exists"
         step = f"let node {node} join again"
     try:
-        copies = [each for each in read_copies(volume).all() if each.node != node]
+        copies = [
+            each
+            for each in read_copies(volume).all()
+            if each.node != node and not why_missing(volume, each, node_exists)
+        ]
     except BadRequest:
         # The volume's own problem reports the damaged record.
         copies = []

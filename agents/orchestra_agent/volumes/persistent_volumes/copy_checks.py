@@ -1,0 +1,55 @@
+"""Reports which of this node's snapshots and replicas are not on its disks. It changes no file."""
+
+import asyncio
+import os
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Final
+
+from orchestra.base.errors import BadRequest
+from orchestra.objects import volumes
+from orchestra.objects.volumes.copies import missing_folders, read_copies
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import storage
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+
+_INTERVAL_SECONDS: Final = 5.0
+
+
+async def check_copies(
+    node: str, data_dir: Path, catalog: VolumeCatalog, report: Callable[[wire.VolumeReport], None]
+) -> None:
+    """Runs until it is cancelled. A report is repeated until the volume's object agrees with it."""
+
+    def provisioned() -> list[storage.PersistentVolume]:
+        return [each for each in catalog.volumes.values() if volumes.node_of(each)]
+
+    while True:
+        await catalog.wait_for(lambda: catalog.is_current and bool(catalog.volumes))
+        await asyncio.sleep(_INTERVAL_SECONDS)
+        # A disk may hang.
+        for each in await asyncio.to_thread(changed_copies, node, data_dir, provisioned()):
+            report(each)
+
+
+def changed_copies(
+    node: str, data_dir: Path, provisioned: Iterable[storage.PersistentVolume]
+) -> list[wire.VolumeReport]:
+    """Returns a report for each volume whose object disagrees with the disk. It blocks."""
+    reports = []
+    for volume in provisioned:
+        try:
+            copies = read_copies(volume)
+        except BadRequest:
+            continue
+        # A task moves folders before it records that.
+        if copies.task or volumes.is_marked_for_erasure(volume):
+            continue
+        home = data_dir / volumes.home_of(volume)
+        folders = (each.folder for each in copies.all() if each.node == node)
+        missing = {each for each in folders if not os.path.isdir(home / each)}
+        if missing != missing_folders(volume, node):
+            found = wire.VolumeReport.Folders(folders=sorted(missing))
+            metadata = volume.metadata
+            reports.append(wire.VolumeReport(name=metadata.name, uid=metadata.uid, missing_copies=found))
+    return reports
