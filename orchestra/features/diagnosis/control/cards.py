@@ -18,6 +18,7 @@ from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.storage import storage_size_text
+from orchestra.objects.volumes.copies import why_missing
 from orchestra.objects.workloads.applications import ObjectName
 from orchestra.objects.workloads.controller_revisions import hash_of, oldest_first
 from orchestra.objects.workloads.revisions import current_replica_set
@@ -145,6 +146,11 @@ def fill_claim(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: p
             card.copies.add(node=record_of(volume).peer, is_mirror=True, problem=why_not_redundant(volume))
         copies = health.copies_of(volume)
         # The replica comes first, and then the snapshots.
-        newest_first = sorted(copies.all(), key=lambda copy: (copy is not copies.replica, -copy.time))
+        kept = (
+            each
+            for each in copies.all()
+            if not why_missing(volume, each, lambda node: index.find(kinds.NODE, "", node) is not None)
+        )
+        newest_first = sorted(kept, key=lambda copy: (copy is not copies.replica, -copy.time))
         for each in newest_first[:_COPIES_MAX]:
             card.copies.add(name=each.name, node=each.node, time=each.time)

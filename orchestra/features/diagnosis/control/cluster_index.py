@@ -334,6 +334,9 @@ class ClusterIndex:
 
     def _node_changed(self, node: core.Node, old: object, new: object) -> None:
         self.nodes.touch(ObjectName.of(node))
+        if old is None or new is None:
+            # A claim's card leaves out the copies on deleted nodes.
+            self.claims.changed.update(self.claims.by_name)
 
     def _claim_changed(self, claim: ApiObject, old: object, new: object) -> None:
         self.claims.touch(ObjectName.of(claim))
