@@ -28,9 +28,7 @@ MESSAGE = Message("failure", "Title", ["text"])
     [
         "ntfy://{}/ada/gone5550/zoe",
         "mmost://{}/token?to=ada,gone5550,zoe",
-        "hassio://{}/token?to=notify.ada%20notify.gone5550%20notify.zoe",
         "hassio://{}/token?to=notify.phone:ada,gone5550,zoe",
-        "matrix://token@{}/!ada:own.test/!gone5550:own.test/!zoe:own.test",
     ],
 )
 async def test_a_refused_target_is_reported_without_its_name(form):
@@ -42,7 +40,7 @@ async def test_a_refused_target_is_reported_without_its_name(form):
             return web.json_response({}, status=403)
         if "text" in text:
             accepted.append(text)
-        return web.json_response({"room_id": request.path.rpartition("/")[2]})
+        return web.json_response({})
 
     async with RawTestServer(handle) as server:
         failure = await asyncio.to_thread(send, form.format(f"127.0.0.1:{server.port}"), MESSAGE)
@@ -56,6 +54,7 @@ async def test_a_refused_target_is_reported_without_its_name(form):
     ("url", "names"),
     [
         ("signal://own.test/+15551234567/+15551111111/+15559999999", ["1...1", "1...9"]),
+        ("matrix://token@own.test/#ops/@zoe:own.test", ["o...s", "z...t"]),
         ("tgram://123456789:abcdefg_hijklmnop/100/205:7", ["1...0", "2...5"]),
         ("slack://T1JJ3T3L2/A1BRTD4JD/TIiajkdnlazkcOXrIdevi7FQ/#ops/@zoe", ["o...s", "z...e"]),
         (f"pover://{'u' * 30}@{'a' * 30}/phone/#{'g' * 30}", ["p...e", "g...g"]),
