@@ -4,6 +4,7 @@ import { h, render } from "preact";
 import { useErrorBoundary } from "preact/hooks";
 import { renewSession, takeReturnAddress } from "./lib/api.js";
 import { tags } from "./lib/dom.js";
+import { addStyles, lazy } from "./lib/lazy.js";
 import { openLink, unconfirmedLink } from "./lib/links.js";
 import { href, replaceAddress, route } from "./lib/routes.js";
 import { markAsShowing, token } from "./lib/session.js";
@@ -18,42 +19,33 @@ import { ConfirmLink, SignIn } from "./views/sign-in.js";
  * @type {Map<string, () => Promise<() => Child>>}
  */
 const VIEWS = new Map([
-  ["backups", async () => (await import("./views/backups.js")).BackupsView],
-  ["create", async () => (await import("./views/create.js")).CreateView],
-  ["exposure", async () => (await import("./views/exposure.js")).ExposureView],
-  ["helm", async () => (await import("./views/helm.js")).HelmView],
-  ["history", async () => (await import("./views/history.js")).HistoryView],
-  ["kinds", async () => (await import("./views/kinds.js")).KindsView],
-  ["list", async () => (await import("./views/list.js")).ListView],
-  ["mesh", async () => (await import("./views/mesh.js")).MeshView],
-  ["object", async () => (await import("./views/object.js")).ObjectView],
+  ["backups", lazy(async () => (await import("./views/backups.js")).BackupsView)],
+  ["create", lazy(async () => (await import("./views/create.js")).CreateView)],
+  ["exposure", lazy(async () => (await import("./views/exposure.js")).ExposureView)],
+  ["helm", lazy(async () => (await import("./views/helm.js")).HelmView)],
+  ["history", lazy(async () => (await import("./views/history.js")).HistoryView)],
+  ["kinds", lazy(async () => (await import("./views/kinds.js")).KindsView)],
+  ["list", lazy(async () => (await import("./views/list.js")).ListView)],
+  ["mesh", lazy(async () => (await import("./views/mesh.js")).MeshView)],
+  ["object", lazy(async () => (await import("./views/object.js")).ObjectView)],
 ]);
 
+const OTHER_STYLES = [
+  "styles/objects.css",
+  "styles/text.css",
+  "styles/forms.css",
+  "styles/history.css",
+  "vendor/uplot/dist/uPlot.min.css",
+];
 /** @type {Promise<unknown> | undefined} */
 let otherStyles;
 
-/** Adds the style sheets of the other views, once. The first view does not wait for them. */
+/** Adds the style sheets of the other views, unless the page has them. The first view does not wait for them. */
 function loadOtherStyles() {
-  /** @param {string} href */
-  const add = (href) =>
-    new Promise((done) => {
-      const link = Object.assign(document.createElement("link"), {
-        rel: "stylesheet",
-        href,
-        onload: done,
-        onerror: done,
-      });
-      document.head.append(link);
-    });
-  otherStyles ??= Promise.all(
-    [
-      "styles/objects.css",
-      "styles/text.css",
-      "styles/forms.css",
-      "styles/history.css",
-      "vendor/uplot/dist/uPlot.min.css",
-    ].map(add),
-  );
+  otherStyles ??= addStyles(OTHER_STYLES).catch((error) => {
+    otherStyles = undefined;
+    throw error;
+  });
   return otherStyles;
 }
 

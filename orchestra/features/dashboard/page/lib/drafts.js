@@ -7,6 +7,10 @@ const drafts = /** @type {Map<string, { base: string, text: string }>} */ (new M
 // Nobody is asked whether to keep the drafts of a session that has ended.
 addEventListener("beforeunload", (event) => token.value && drafts.size && event.preventDefault());
 
+export function isAnyDraftOpen() {
+  return drafts.size > 0;
+}
+
 /**
  * Returns a text that is being edited and the one from which it was begun, and what changes it.
  * @param {string} key

@@ -4,6 +4,9 @@ import { useEffect, useRef, useState } from "preact/hooks";
 
 // A load that a new version has overtaken is repeated after this pause, because versions come in bursts.
 const APART_MS = 250;
+// The first and the longest pause before a failed load or stream is tried again.
+export const RETRY_MS = 250;
+export const RETRY_MS_MAX = 3000;
 
 /**
  * A value whose readers are drawn again when it changes.
@@ -65,7 +68,7 @@ export function useNow() {
 /**
  * Returns the latest result of `load`, which runs again when `key` changes.
  * With `everyMs` it is repeated while the page is visible. A new `version` also repeats it, and leaves the
- * last result in place meanwhile.
+ * last result in place meanwhile. So does a failure that passes, such as a master's restart.
  * @template T
  * @param {(signal: AbortSignal) => Promise<T>} load
  * @param {string} key
@@ -82,7 +85,12 @@ export function useLoad(load, key, { everyMs = 0, version = "" } = {}) {
     const stop = new AbortController();
     let timer = 0;
     let isRunning = false;
+    let retryMs = 0;
     const run = async () => {
+      if (retryMs && document.hidden) {
+        timer = setTimeout(run, RETRY_MS_MAX);
+        return;
+      }
       const loaded = latest.current.version;
       [isRunning, timer] = [true, 0];
       const outcome = await latest.current.load(stop.signal).then(
@@ -92,7 +100,10 @@ export function useLoad(load, key, { everyMs = 0, version = "" } = {}) {
       isRunning = false;
       if (stop.signal.aborted) return;
       setState((before) => ({ ...(before.key === key && before), key, ...outcome }));
-      const delayMs = loaded === latest.current.version ? everyMs : APART_MS;
+      // A master's own defect, which has the code 500, would only be repeated.
+      const isPassing = outcome.error?.isPassing && outcome.error.code !== 500;
+      retryMs = isPassing ? Math.min(2 * retryMs || RETRY_MS, RETRY_MS_MAX) : 0;
+      const delayMs = loaded === latest.current.version ? retryMs || everyMs : APART_MS;
       if (delayMs) timer = setTimeout(run, delayMs);
     };
     latest.current.hurry = () => {

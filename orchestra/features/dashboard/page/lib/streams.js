@@ -2,10 +2,8 @@
 
 import { useLayoutEffect, useState } from "preact/hooks";
 import { ApiError, call, hasCode, openSocket } from "./api.js";
-import { isVisible, pause } from "./signals.js";
+import { isVisible, pause, RETRY_MS, RETRY_MS_MAX } from "./signals.js";
 
-const RETRY_MS = 250;
-const RETRY_MS_MAX = 3000;
 const UNWATCHED_MS = 10_000;
 export const AS_TABLE = "application/json;as=Table;g=meta.k8s.io;v=v1";
 

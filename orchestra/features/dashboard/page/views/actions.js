@@ -5,6 +5,7 @@ import { useState } from "preact/hooks";
 import { call, merge } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { pathOf } from "../lib/kinds.js";
+import { lazy } from "../lib/lazy.js";
 import { now, useLoad } from "../lib/signals.js";
 import { action, failure } from "../parts/bits.js";
 import { Dialog } from "../parts/dialog.js";
@@ -83,6 +84,9 @@ function Delete({ target, object, path, onClose }) {
   );
 }
 
+const loadRollBack = lazy(async () => (await import("./roll-back.js")).RollBack);
+const loadDrain = lazy(async () => (await import("./drain.js")).Drain);
+
 /**
  * Returns each offered action with what loads its dialog.
  * @param {import("./object.js").Subject} subject
@@ -106,13 +110,13 @@ function offered({ kind, object, may }) {
     [
       "Roll back",
       rolls && may("list", "apps", revisions),
-      async () => (await import("./roll-back.js")).RollBack,
+loadRollBack,
     ],
     [object.spec?.unschedulable ? "Uncordon" : "Cordon", cordons, async () => Cordon],
     [
       "Drain",
       cordons && may("list", "", "pods") && may("create", "", "pods/eviction"),
-      async () => (await import("./drain.js")).Drain,
+loadDrain,
     ],
     ["Delete", kind.verbs.includes("delete") && can("delete"), async () => Delete],
   ];

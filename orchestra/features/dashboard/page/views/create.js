@@ -2,6 +2,7 @@
 
 import { h } from "preact";
 import { tags } from "../lib/dom.js";
+import { lazy } from "../lib/lazy.js";
 import { href, route } from "../lib/routes.js";
 import { useLoad } from "../lib/signals.js";
 import { failure, group, loading, Title } from "../parts/bits.js";
@@ -13,16 +14,16 @@ const { a, div, nav } = tags;
  * @type {{ path: string, title: string, load: () => Promise<() => Child> }[]}
  */
 const TABS = [
-  { path: "", title: "Image", load: async () => (await import("./create-image.js")).ImageTab },
+  { path: "", title: "Image", load: lazy(async () => (await import("./create-image.js")).ImageTab) },
   {
     path: "compose",
     title: "Compose file",
-    load: async () => (await import("./create-compose.js")).ComposeTab,
+    load: lazy(async () => (await import("./create-compose.js")).ComposeTab),
   },
   {
     path: "manifests",
     title: "Manifests",
-    load: async () => (await import("./create-manifests.js")).ManifestsTab,
+    load: lazy(async () => (await import("./create-manifests.js")).ManifestsTab),
   },
 ];
 

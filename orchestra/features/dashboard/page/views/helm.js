@@ -7,6 +7,7 @@ import { tags } from "../lib/dom.js";
 import { bytes, number } from "../lib/format.js";
 import { listRevisions, REVISIONS_MAX, readDetails, UnreadableRelease } from "../lib/helm.js";
 import { groupOf } from "../lib/kinds.js";
+import { lazy } from "../lib/lazy.js";
 import { useOverview } from "../lib/overview.js";
 import { href, route } from "../lib/routes.js";
 import { useLoad } from "../lib/signals.js";
@@ -128,6 +129,8 @@ function Releases({ namespace }) {
   );
 }
 
+const loadManifests = lazy(async () => await import("../lib/manifests.js"));
+
 /**
  * Returns a revision's details, and the objects in its manifest unless that is too long.
  * @param {Revision} revision
@@ -136,7 +139,7 @@ function Releases({ namespace }) {
 async function readContent(revision, signal) {
   const { manifest, ...rest } = await readDetails(revision, signal);
   if (manifest.length > MANIFEST_CHARS_MAX) return { ...rest, refs: undefined };
-  const { fieldOf, parse } = await import("../lib/manifests.js");
+  const { fieldOf, parse } = await loadManifests();
   const refs = parse(manifest).manifests.map((each) => ({
     group: groupOf(fieldOf(each, "apiVersion")),
     kind: fieldOf(each, "kind"),

@@ -3,6 +3,7 @@
 import { h } from "preact";
 import { tags } from "../lib/dom.js";
 import { pathOf, podsOf, refOf, titleOf, useKind } from "../lib/kinds.js";
+import { lazy } from "../lib/lazy.js";
 import { useRights } from "../lib/rights.js";
 import { listHref, objectHref, route } from "../lib/routes.js";
 import { useLoad } from "../lib/signals.js";
@@ -27,11 +28,13 @@ const { a, div, nav, p } = tags;
  * @type {Map<string, () => Promise<(subject: Subject) => Child>>}
  */
 const TABS = new Map([
-  ["logs", async () => (await import("./logs.js")).LogsTab],
-  ["terminal", async () => (await import("./shell.js")).ShellTab],
-  ["history", async () => (await import("./history.js")).HistoryTab],
-  ["manifest", async () => (await import("./manifest.js")).ManifestTab],
+  ["logs", lazy(async () => (await import("./logs.js")).LogsTab)],
+  ["terminal", lazy(async () => (await import("./shell.js")).ShellTab)],
+  ["history", lazy(async () => (await import("./history.js")).HistoryTab)],
+  ["manifest", lazy(async () => (await import("./manifest.js")).ManifestTab)],
 ]);
+
+const loadDrainState = lazy(async () => (await import("./drain.js")).DrainState);
 
 /** @param {Subject} subject */
 function tabsOf({ kind, object, may }) {
@@ -57,8 +60,8 @@ function Tab({ name, subject }) {
 
 /** @param {{ node: string }} props */
 function Cordoned({ node }) {
-  const { value, error } = useLoad(() => import("./drain.js"), "");
-  return value ? h(value.DrainState, { node }) : failure(error);
+  const { value, error } = useLoad(loadDrainState, "");
+  return value ? h(value, { node }) : failure(error);
 }
 
 /** @param {{ kind: Kind, namespace: string, name: string, tab: string }} props */
