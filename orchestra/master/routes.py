@@ -20,6 +20,7 @@ from orchestra.api.rest.tokens import add_tokens
 from orchestra.apiserver import ObjectStore
 from orchestra.features.backups.api.rest import add_backups
 from orchestra.features.compose.api.rest import add_compose
+from orchestra.features.dashboard.api.own_rights import add_own_rights
 from orchestra.features.diagnosis.api.rest import add_insight
 from orchestra.features.maintenance.api import add_drains
 from orchestra.features.sign_in.api.rest import add_sign_in
@@ -62,6 +63,7 @@ def rest_api(
         add_reviews(routes, gate)
         add_tokens(routes, objects, gate)
         add_sign_in(routes, gate)
+        add_own_rights(routes, gate)
     add_pod_streams(routes, objects, server.pod_streams)
     add_monitoring(routes, objects, server.usage, server.pod_streams)
     add_insight(routes, services.insight, services.sites)

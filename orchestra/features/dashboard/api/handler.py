@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from orchestra.features.dashboard.api.sign_in.endpoints import SignInEndpoints
 
 PREFIX: Final = "/dashboard"
-# The first path segments that belong to the REST API. Four of them are Orchestra's own.
-_API_ROOTS: Final = frozenset(("api", "apis", "backups", "compose", "drains", "insight", "version"))
+# The first path segments that belong to the REST API. Five of them are Orchestra's own.
+_API_ROOTS: Final = frozenset(("api", "apis", "backups", "compose", "drains", "insight", "rights", "version"))
 # The time limit for beginning or ending a session.
 _SESSION_TIMEOUT_SECONDS: Final = 5.0
 _NO_STORE: Final = ("cache-control", "no-store")

@@ -67,8 +67,11 @@ async def _dashboard(session: Session) -> int:
     page_url = _validated_page_url(options.url) if options.url else ""
     user = (await client.whoami()).name
     settings = session.settings
-    # The page opens on all namespaces (""), unless the user names one or may not list pods in all of them.
-    opens_one_namespace = settings.is_namespace_explicit or not await client.can_i("list", "pods")
+    # Without a namespace, the page shows all of them, or the only one in which the user has a role.
+    opens_one_namespace = settings.is_namespace_explicit or (
+        not await client.can_i("list", "pods")
+        and await client.can_i("list", "pods", settings.namespace)
+    )
     namespace = settings.namespace if opens_one_namespace else ""
     if page_url:
         make_private(session.out)

@@ -30,9 +30,15 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleBindingLike, RoleLike
 
 _BY_SUBJECT: Final = "subject"
+# The same keys with an empty NAMESPACE, which find a subject's RoleBindings in all namespaces.
+_BY_SUBJECT_ANYWHERE: Final = "subject-anywhere"
 # Limits on what one decision may examine: the number of rules plus bindings, and the roles' total size.
 _RULES_AND_BINDINGS_MAX: Final = 2000
 _ROLES_BYTES_MAX: Final = 512 << 10
+
+
+def _keys_without_namespace(binding: rbac.RoleBinding) -> list[str]:
+    return [key.removeprefix(binding.metadata.namespace) for key in binding_subject_keys(binding)]
 
 
 class CachingAuthorizer:
@@ -61,6 +67,8 @@ class CachingAuthorizer:
             cache = self._caches[kind] = self.informers.of(kind)
             if kind in (ROLE_BINDING, CLUSTER_ROLE_BINDING):
                 cache.add_index(_BY_SUBJECT, binding_subject_keys)
+            if kind is ROLE_BINDING:
+                cache.add_index(_BY_SUBJECT_ANYWHERE, _keys_without_namespace)
 
             def changed(old: ApiObject | None, new: ApiObject | None) -> None:
                 if new is None or (old is not None and kind.group == ROLE.group):
@@ -154,6 +162,12 @@ class CachingAuthorizer:
             for key in user_subject_keys(user, scope):
                 bindings = self.cache(kind).by_index(_BY_SUBJECT, key)
                 yield from (binding for binding in bindings if binding.metadata.namespace == scope)
+
+    def all_bindings(self, user: User) -> "Iterator[RoleBindingLike]":
+        """Yields the user's ClusterRoleBindings, and then its RoleBindings of all namespaces."""
+        yield from self._bindings(user, "")
+        for key in user_subject_keys(user, ""):
+            yield from self.cache(ROLE_BINDING).by_index(_BY_SUBJECT_ANYWHERE, key)
 
     def role_of(self, binding: "RoleBindingLike") -> "RoleLike | None":
         """Returns the role that a binding grants, or None if it does not exist."""

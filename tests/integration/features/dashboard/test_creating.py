@@ -287,14 +287,13 @@ async def test_a_compose_file_is_planned_and_applied_only_with_the_viewers_right
     async with (
         site.namespace() as namespace,
         site.user("view", namespace) as viewer,
-        site.visit("create/compose", client=viewer) as page,
+        site.visit("create/compose", namespace, client=viewer) as page,
     ):
-        await fill(page, Namespace=namespace)
         await paste(editor(page, "Compose file"), text)
         await expect(page.get_by_role("alert")).to_contain_text('cannot list resource "secrets"')
         await site.run(f"create role reader --verb=list --resource=secrets -n {namespace}")
         await site.run(f"create rolebinding reader --role=reader --group=system:authenticated -n {namespace}")
-        await button(page, "Try again").click()
+        await expect(page.get_by_text(f"new project blog in the namespace {namespace}.")).to_be_visible()
         await button(page, "Deploy").click()
         await expect(page.get_by_role("alert")).to_contain_text('cannot create resource "statefulsets"')
         assert await site.run(f"get jobs,services -n {namespace} -o name") == ""

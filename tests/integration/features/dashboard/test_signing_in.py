@@ -68,6 +68,20 @@ async def test_the_command_leads_a_user_to_a_working_master_and_its_end_signs_ou
             await until(lambda: status_of(pods, token), lambda status: status == 401)
 
 
+async def test_the_viewer_of_one_namespace_begins_there(site, tmp_path):
+    async with site.namespace(workload("web")) as namespace:
+        context = tmp_path / "viewer.yaml"
+        context.write_text(await site.run(f"user create {namespace}"))
+        await site.run(f"create rolebinding viewer --clusterrole view --user {namespace} -n {namespace}")
+        async with (
+            command("dashboard", ORCHESTRA_CONFIG=str(context)) as (_, link),
+            site.visit(link=link) as page,
+        ):
+            await expect(card(page, "web")).to_be_visible()
+            await expect(page.get_by_role("option")).to_have_text(["All namespaces", namespace])
+            await expect(page.get_by_label("Namespace")).to_have_value(namespace)
+
+
 async def test_the_line_of_up_opens_the_page(site):
     async with command("up", "--agents=1", "--port=0") as (_, link), site.visit(link=link) as page:
         await expect(card(page, "n1")).to_contain_text("Ready")

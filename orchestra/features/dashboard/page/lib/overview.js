@@ -1,7 +1,7 @@
 /** Follows a window of the masters' overview, which comes whole once and then as changes. */
 
 import { ApiError, openSocket, send } from "./api.js";
-import { setNow } from "./signals.js";
+import { rightsChanges, setNow } from "./signals.js";
 import { readSocket, useStream } from "./streams.js";
 
 const PATH = "insight/v1/overview";
@@ -61,7 +61,8 @@ export function useOverview(query) {
       : "WebSockets do not reach the master: check the proxy";
     throw new ApiError({ code: 0, message });
   };
-  return useStream(follow, JSON.stringify(query), true);
+  // The masters decide at the start of a stream what its user may see.
+  return useStream(follow, JSON.stringify([query, rightsChanges.use()]), true);
 }
 
 /**

@@ -28,14 +28,22 @@ export class Signal {
     for (const reader of [...this.#readers]) reader();
   }
 
+  /**
+   * Calls `reader` at each change. Returns what ends that.
+   * @param {() => void} reader
+   */
+  subscribe(reader) {
+    this.#readers.add(reader);
+    return () => void this.#readers.delete(reader);
+  }
+
   /** Returns the value inside a component. */
   use() {
     const [, setSeen] = useState(() => this.value);
     useEffect(() => {
       const reader = () => setSeen(() => this.value);
-      this.#readers.add(reader);
       reader();
-      return () => void this.#readers.delete(reader);
+      return this.subscribe(reader);
     }, []);
     return this.value;
   }
@@ -44,6 +52,9 @@ export class Signal {
 /** Whether anybody can see the page. A hidden one asks the masters for nothing. */
 export const isVisible = new Signal(!document.hidden);
 document.addEventListener("visibilitychange", () => isVisible.set(!document.hidden));
+
+/** How often the user's rights have changed. A denied load or stream is tried again at each change. */
+export const rightsChanges = new Signal(0);
 
 let aheadSeconds = 0;
 const clock = new Signal(Date.now() / 1000);
@@ -86,6 +97,7 @@ export function useLoad(load, key, { everyMs = 0, version = "" } = {}) {
     let timer = 0;
     let isRunning = false;
     let retryMs = 0;
+    let isDenied = false;
     const run = async () => {
       if (retryMs && document.hidden) {
         timer = setTimeout(run, RETRY_MS_MAX);
@@ -100,6 +112,7 @@ export function useLoad(load, key, { everyMs = 0, version = "" } = {}) {
       isRunning = false;
       if (stop.signal.aborted) return;
       setState((before) => ({ ...(before.key === key && before), key, ...outcome }));
+      isDenied = outcome.error?.code === 403;
       // A master's own defect, which has the code 500, would only be repeated.
       const isPassing = outcome.error?.isPassing && outcome.error.code !== 500;
       retryMs = isPassing ? Math.min(2 * retryMs || RETRY_MS, RETRY_MS_MAX) : 0;
@@ -112,7 +125,9 @@ export function useLoad(load, key, { everyMs = 0, version = "" } = {}) {
       run();
     };
     run();
+    const unsubscribe = rightsChanges.subscribe(() => isDenied && latest.current.hurry());
     return () => {
+      unsubscribe();
       stop.abort();
       clearTimeout(timer);
     };

@@ -2,7 +2,7 @@
 
 import { useLayoutEffect, useState } from "preact/hooks";
 import { ApiError, call, hasCode, openSocket } from "./api.js";
-import { isVisible, pause, RETRY_MS, RETRY_MS_MAX } from "./signals.js";
+import { isVisible, pause, RETRY_MS, RETRY_MS_MAX, rightsChanges } from "./signals.js";
 
 const UNWATCHED_MS = 10_000;
 export const AS_TABLE = "application/json;as=Table;g=meta.k8s.io;v=v1";
@@ -68,13 +68,17 @@ export function useStream(attempt, key, keepsValue = false) {
     let delayMs = RETRY_MS;
     /** @param {T} value */
     const show = (value) => stop.signal.aborted || setState({ key, value });
+    let isDenied = false;
     const run = async () => {
+      clearTimeout(timer);
+      isDenied = false;
       const began = performance.now();
       const error = await attempt(show, stop.signal).then(
         () => undefined,
         (/** @type {Error} */ failure) => failure,
       );
       if (stop.signal.aborted) return;
+      isDenied = hasCode(error, 403);
       const isPassing = error instanceof ApiError && error.isPassing;
       // What is shown stays through a failure that passes, but not once the right to it is gone.
       if (error)
@@ -84,7 +88,9 @@ export function useStream(attempt, key, keepsValue = false) {
     };
     let timer = 0;
     run();
+    const unsubscribe = rightsChanges.subscribe(() => isDenied && run());
     return () => {
+      unsubscribe();
       stop.abort();
       clearTimeout(timer);
     };

@@ -6,8 +6,8 @@ import { signOut, whoAmI } from "../lib/api.js";
 import { classes, tags } from "../lib/dom.js";
 import { titleOf } from "../lib/kinds.js";
 import { useOverview } from "../lib/overview.js";
-import { useRights } from "../lib/rights.js";
-import { href, listHref, markAddress, route, withQuery } from "../lib/routes.js";
+import { useOwnNamespaces, useRights } from "../lib/rights.js";
+import { href, listHref, markAddress, replaceAddress, route, withQuery } from "../lib/routes.js";
 import { Signal, useLoad } from "../lib/signals.js";
 import { useList } from "../lib/streams.js";
 import { action, badge, icon } from "./bits.js";
@@ -80,16 +80,39 @@ function namespaceField(namespace) {
   );
 }
 
-/** @param {{ namespace: string }} props */
-function Namespaces({ namespace }) {
-  const { value } = useList("api/v1/namespaces", {}, { limit: NAMESPACES_MAX });
-  if (value?.lastKey) return namespaceField(namespace);
-  const names = new Set([...(value?.items ?? []).map((item) => item.metadata.name), namespace]);
+/**
+ * @param {string} namespace
+ * @param {string[]} choices
+ */
+function namespaceMenu(namespace, choices) {
+  const names = new Set([...choices, namespace]);
   return select(
     { "aria-label": "Namespace", value: namespace, onChange: (event) => choose(event.currentTarget.value) },
     option({ value: "" }, "All namespaces"),
     [...names].filter(Boolean).map((name) => option({ key: name, value: name }, name)),
   );
+}
+
+/** @param {{ namespace: string }} props */
+function Namespaces({ namespace }) {
+  const { value } = useList("api/v1/namespaces", {}, { limit: NAMESPACES_MAX });
+  const names = (value?.items ?? []).map((item) => item.metadata.name);
+  return value?.lastKey ? namespaceField(namespace) : namespaceMenu(namespace, names);
+}
+
+/**
+ * Lets the user choose a namespace. One whose roles are all in a single namespace is taken there.
+ * @param {{ namespace: string, mayEverywhere: ReturnType<typeof useRights> }} props
+ */
+function NamespaceChoice({ namespace, mayEverywhere }) {
+  const own = useOwnNamespaces();
+  const isConfined = mayEverywhere.isKnown && !mayEverywhere("list", "", "pods") && own.length > 0;
+  const only = isConfined && own.length === 1 && own[0];
+  useEffect(() => {
+    if (only && !route.value.namespace) replaceAddress(withQuery({ namespace: only }));
+  }, [only]);
+  if (mayEverywhere("list", "", "namespaces")) return h(Namespaces, { namespace });
+  return isConfined ? namespaceMenu(namespace, own) : namespaceField(namespace);
 }
 
 /**
@@ -178,7 +201,7 @@ export function Frame({ children }) {
         img({ src: "icon.svg", alt: "" }),
         span(null, "Orchestra"),
       ),
-      mayEverywhere("list", "", "namespaces") ? h(Namespaces, { namespace }) : namespaceField(namespace),
+      h(NamespaceChoice, { namespace, mayEverywhere }),
       span(
         { class: "health" },
         view && h(Watcher, { namespace }),

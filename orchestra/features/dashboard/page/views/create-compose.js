@@ -103,10 +103,11 @@ export function ComposeTab() {
   const settings = JSON.parse(settingsText);
   /** @param {Partial<typeof settings>} fields */
   const change = (fields) => setSettingsText(JSON.stringify({ ...settings, ...fields }));
+  const chosen = route.use().namespace;
   const [removesOrphans, setRemovesOrphans] = useState(false);
   // The choice to start empty holds only for the texts for which it was made.
   const [emptyStartOf, setEmptyStartOf] = useState("");
-  const texts = settingsText + text;
+  const texts = JSON.stringify([chosen, settingsText, text]);
   // `confirmPlan` adds to this object.
   const [images] = useState(/** @type {Record<string, Json>} */ ({}));
   const [selected, setSelected] = useState(/** @type {{ line: number } | undefined} */ (undefined));
@@ -119,7 +120,7 @@ export function ComposeTab() {
     compose: text,
     env: settings.env,
     name: settings.name.trim(),
-    namespace: settings.namespace.trim(),
+    namespace: settings.namespace.trim() || chosen,
     remove_orphans: removesOrphans,
     start_empty: emptyStartOf === texts,
   };
@@ -143,7 +144,8 @@ export function ComposeTab() {
     const report = (/** @type {string} */ progress) => setAttempt(({ round }) => ({ round, progress }));
     try {
       await carryOut(await confirmPlan({ ...request, images }, shown, report), report);
-      lastDeployed = { project: shown.project, text, settings: settingsText };
+      const kept = JSON.stringify({ ...settings, namespace: request.namespace });
+      lastDeployed = { project: shown.project, text, settings: kept };
       setText();
       setSettingsText();
       if (route.value.parts[1] === "compose") location.assign(href([], { namespace: shown.namespace }));
@@ -178,8 +180,8 @@ export function ComposeTab() {
           id: "namespace",
           title: "Namespace",
           value: settings.namespace,
-          placeholder: plan?.namespace,
-          hint: "Optional. The default is the project name.",
+          placeholder: chosen || plan?.namespace,
+          hint: `Optional. The default is the ${chosen ? "chosen namespace" : "project name"}.`,
           onChange: (namespace) => change({ namespace }),
         }),
       ),
