@@ -174,7 +174,10 @@ class Authenticator:
             )
         credential = self._credential_cache.by_id.get(id_)
         if credential is None or not hmac.compare_digest(credential.token_hash, token_hash(token)):
-            raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW_TO_GET_CREDENTIALS}")
+            # The dashboard recognizes this error by its `kind`, and words it for a browser's user.
+            raise UnknownCredential(
+                f"the token {id_} is wrong or was revoked: {_HOW_TO_GET_CREDENTIALS}", kind="token", name=id_
+            )
         # Until a session has begun, its record has the hash of the one-time code of a sign-in link.
         if credential.HasField("session") and not credential.session.has_begun:
             raise UnknownCredential("this is the code of a link to the dashboard, and no token")

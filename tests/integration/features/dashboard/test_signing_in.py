@@ -170,7 +170,8 @@ async def test_a_revoked_user_is_signed_out_and_a_pasted_token_signs_in(site):
         site.visit(client=user) as page,
     ):
         await site.run(f"user revoke {(await user.whoami()).name}")
-        await expect(page.get_by_role("alert")).to_contain_text("was revoked")
+        await expect(page.get_by_role("alert")).to_contain_text("Your access was revoked")
+        await expect(page.get_by_role("main")).not_to_contain_text("join")
         await page.get_by_text("Use a token instead").click()
         await page.get_by_label("Token").fill(await site.run(f"create token default -n {namespace}"))
         await button(page, "Sign in").click()

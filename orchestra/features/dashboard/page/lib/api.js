@@ -1,6 +1,6 @@
 /** Calls the masters with the session's token. All paths are relative to the page, for proxies. */
 
-import { awaitBeforeLeaving, BASE, beginSession, endSession, signInProblem, token } from "./session.js";
+import { awaitBeforeLeaving, BASE, beginSession, endSession, signInProblem, times, token } from "./session.js";
 
 // Set from a sign-out until the next sign-in.
 const SIGNED_OUT_KEY = `orchestra-signed-out:${BASE.pathname}`;
@@ -54,6 +54,16 @@ export function searchOf(query) {
  */
 
 /**
+ * Says why the masters do not know a token. Their own message has advice for the command line.
+ * @param {string | undefined} bearer a token other than the session's
+ */
+function whyUnknown(bearer) {
+  if (bearer) return "this token is wrong or was revoked";
+  if (Date.now() >= (times().ends ?? Infinity)) return "your session has expired";
+  return "your access was revoked, or this session was ended. If you cannot sign in again, ask an administrator";
+}
+
+/**
  * Returns the response to a request that has succeeded. Throws an ApiError.
  * @param {string} path
  * @param {Options} [options]
@@ -78,6 +88,7 @@ export async function send(path, { query = {}, method = "GET", body, type, accep
   const status = await response
     .json()
     .catch(() => ({ message: `no master answers (HTTP ${response.status})` }));
+  if (response.status === 401 && status.details?.kind === "token") status.message = whyUnknown(bearer);
   if (response.status === 401 && shown && shown === token.value) {
     signInProblem.set(status.message);
     endSession();
