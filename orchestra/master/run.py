@@ -262,6 +262,7 @@ async def _assemble(
             web=web.answer,
         )
         parts.services = FeatureServices(server, registry)
+        parts.services.drains.record = parts.changes.record
         parts.backups = MasterBackups(parts.services.backups, backend, live, lambda: parts.port)
         parts.metrics_sources.append(parts.backups.add_metrics)
         server.outbound.front_proxy = gate.keys.front_proxy_client

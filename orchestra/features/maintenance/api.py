@@ -8,6 +8,7 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Forbidden
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
 from orchestra.pb import drains_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
@@ -26,6 +27,8 @@ _JSON_BYTES_MAX: Final = 512 << 10
 class DrainsService:
     def __init__(self, forwarding: Forwarding) -> None:
         self._forwarding = forwarding
+        # Adds what the caller has done with an object to the history.
+        self.record: Callable[[str, ObjectName], None] = lambda reason, subject: None
         self._create_drainer: Callable[[], Awaitable[Drainer]] | None = None
 
     async def lead(self, create_drainer: "Callable[[], Awaitable[Drainer]]") -> None:
@@ -49,7 +52,14 @@ class DrainsService:
             )
 
         if self._create_drainer is not None:
-            return await (await self._create_drainer()).step(request, authorize)
+            progress = await (await self._create_drainer()).step(request, authorize)
+            is_finished = progress.is_drained and request.mode == pb.DrainRequest.EVICT
+            # A step that finds nothing to evict needs only a viewer's rights, and a viewer drains nothing.
+            cordoning = Attributes("patch", "", "nodes", "", request.node)
+            if is_finished and progress.state.was_cordoned and await caller.may(cordoning):
+                reason = "Partly drained" if request.pod_selector else "Drained"
+                self.record(reason, ObjectName("", request.node, "Node", ""))
+            return progress
         if caller.is_constrained:
             raise Forbidden("only the leader can keep the limits of this impersonation: ask it directly")
         return pb.DrainProgress.FromString(await self._forwarding.unary(DRAINS, "Step", request, context))

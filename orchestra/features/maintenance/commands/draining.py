@@ -70,7 +70,9 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
                 before = progress
                 progress = await _step(client, request)
                 printer.show(progress)
-                if progress.failures or progress.is_drained or options.dry_run:
+                # Even an empty node gets a step in the mode EVICT, which puts the drain into the history.
+                is_finished = progress.is_drained and request.mode == DrainRequest.EVICT
+                if progress.failures or is_finished or options.dry_run:
                     break
                 request.mode = DrainRequest.EVICT
                 request.state.CopyFrom(progress.state)

@@ -264,6 +264,16 @@ async def test_a_node_is_cordoned_and_drained_within_budgets(browser):
         pods = await until(lambda: site.client.list(POD, "default"))
         assert [pod.spec.nodeName for pod in pods.items] == ["n2"] * 4
 
+        # The command finds the node empty, and a dry run is no drain.
+        await site.run("create clusterrolebinding ada --clusterrole cluster-admin --user ada")
+        await site.run("drain n2 --dry-run=client --pod-selector=app=none")
+        await site.run("drain n1 --as ada")
+        await go(page, "history")
+        await expect(page.locator(".timeline li").filter(has_text="drained Node")).to_contain_text(
+            ["ada drained Node n1", f"{(await site.client.whoami()).name} drained Node n1"]
+        )
+        await expect(page.locator(".timeline li").filter(has_text="drained Node")).to_have_count(2)
+
 
 async def test_a_viewer_is_offered_only_what_it_may_do(site):
     async with (

@@ -82,6 +82,8 @@ export function Drain({ target, path, onClose }) {
     const request = { node, force: acceptsLoss, deleteEmptydirData: acceptsLoss };
     // Until the cordon, the node may have got further pods.
     let latest = await step({ ...request, mode: "PREVIEW" }, signal);
+    // Even an empty node gets a step that is no preview, which puts the drain into the history.
+    latest = { ...latest, isDrained: undefined };
     while (!latest.isDrained && !latest.failures) {
       latest = await step({ ...request, state: latest.state }, signal).catch((error) => {
         if (!(error instanceof ApiError && error.isPassing)) throw error;

@@ -49,7 +49,7 @@ class _RecordedChange(NamedTuple):
     # The object's resourceVersion, as a number.
     revision: int
     user: str
-    # "Created", "Changed" or "Deleted".
+    # "Created", "Changed", "Deleted", or what `record` was given.
     reason: str
     # The object that was written.
     subject: ObjectName
@@ -106,6 +106,14 @@ class ChangeRecorder(Plugin):
                 now_ns, revision, user.name, reason, ObjectName.of(obj), controller_of(obj), versions
             )
         )
+
+    def record(self, reason: str, subject: ObjectName) -> None:
+        """Records what the caller has done with more than one write. `reason` is a word such as "Drained"."""
+        user = CALLER.get().user.name
+        self._pending.append(
+            _RecordedChange(self._clock.wall_ns(), 0, user, reason, subject, owner=None, versions=None)
+        )
+        self._has_changes.set()
 
     def _may_compare(self) -> bool:
         now_ns = self._clock.monotonic_ns()
