@@ -6,12 +6,14 @@ import gzip
 import json
 import os
 import re
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import pytest_asyncio
 from playwright.async_api import expect
 
 from orchestra.objects.printers.ages import human_duration
+from orchestra.pb.core import Event
 from tests.integration.features.dashboard.visits import (
     MARKS,
     button,
@@ -288,3 +290,24 @@ async def test_helm_releases_are_shown_to_those_who_may_read_them(site, page, tm
             await expect(theirs.get_by_role("alert")).to_contain_text('cannot list resource "secrets"')
             await expect(theirs.get_by_role("link", name="Config maps")).to_be_visible()
             await expect(theirs.get_by_role("link", name="Helm releases")).to_have_count(0)
+
+
+async def test_the_ages_in_the_masters_cells_advance(site):
+    now = datetime.now(UTC)
+    async with site.namespace() as namespace:
+        event = Event(
+            metadata={"namespace": namespace, "name": "once"},
+            involvedObject={"kind": "Pod", "namespace": namespace, "name": "gone"},
+            lastTimestamp={"seconds": int(now.timestamp()) - 10 * 3600},
+        )
+        await site.client.create(event)
+        async with site.visit() as page:
+            for hours, address, age in (
+                (1, "list/-/Event", page.locator('td[data-label="Last Seen"]')),
+                (2, f"object/-/Event/{namespace}/once", fact(page, "Last Seen")),
+            ):
+                await go(page, f"{address}?namespace={namespace}")
+                await expect(age).to_have_text("10h")
+                # Only the browser's clock moves, so no master can have sent the new age.
+                await page.clock.set_system_time(now + timedelta(hours=1.5 * hours))
+                await expect(age).to_have_text("11h")

@@ -79,6 +79,18 @@ export function duration(seconds) {
 }
 
 /**
+ * Adds seconds to the duration in a text, such as `5m3s` or `2 (90s ago)`.
+ * @param {string} text
+ * @param {number} seconds
+ */
+export function advanced(text, seconds) {
+  return text.replace(/\b(\d+[smhdy])+\b/, (found) => {
+    const parts = [...found.matchAll(/(\d+)(\w)/g)];
+    return duration(parts.reduce((sum, [, count, unit = ""]) => sum + Number(count) * (UNIT_SECONDS[unit] ?? 0), seconds));
+  });
+}
+
+/**
  * Returns the number for a quantity of Kubernetes, such as `250m`, `1Gi` or `1e3`.
  * @param {string} text
  */

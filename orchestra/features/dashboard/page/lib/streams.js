@@ -123,7 +123,7 @@ export function keyOf({ namespace, name }) {
 
 /**
  * @typedef {object} Page
- * @property {ApiObject[]} items in the order of their keys; an item of a table has `cells` and its metadata
+ * @property {ApiObject[]} items in the order of their keys; a table's item has its metadata, `cells` and `receivedMs`
  * @property {Column[]} columns
  * @property {string} lastKey the key after which the next page begins, or "" if there is none
  * @property {number} [remaining] how many objects follow, if the master has counted them
@@ -139,7 +139,7 @@ export function useList(path, query, { limit = 100, asTable = false, keepsValue 
   const accept = asTable ? AS_TABLE : undefined;
   /** @type {(answer: Json) => ApiObject[]} */
   const rowsOf = (table) =>
-    (table.rows ?? []).map((/** @type {Json} */ row) => ({ ...row.object, cells: row.cells }));
+    (table.rows ?? []).map((/** @type {Json} */ row) => ({ ...row.object, cells: row.cells, receivedMs: Date.now() }));
 
   /** @type {(show: (page: Page) => void, signal: AbortSignal) => Promise<void>} */
   const follow = async (show, signal) => {
@@ -157,7 +157,7 @@ export function useList(path, query, { limit = 100, asTable = false, keepsValue 
       show({ ...rest, items: [...items.keys()].sort().flatMap((key) => items.get(key) ?? []) });
     publish();
     const { resourceVersion } = list.metadata;
-    // A table's cells hold ages, so its watch ends each minute and it is listed again.
+    // A table's cells hold rounded ages, so its watch ends each minute and it is listed again.
     const watch = {
       ...query,
       resourceVersion,

@@ -187,6 +187,7 @@ interface ApiObject {
 
 interface Column {
   name: string;
+  type: string;
   priority: number;
 }
 

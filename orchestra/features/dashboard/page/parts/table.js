@@ -3,8 +3,9 @@
 import { h } from "preact";
 import { useState } from "preact/hooks";
 import { tags } from "../lib/dom.js";
-import { bytes, cores, number, quantity, secondsOf } from "../lib/format.js";
+import { advanced, bytes, cores, number, quantity, secondsOf } from "../lib/format.js";
 import { pathOf, refOf } from "../lib/kinds.js";
+import { useNow } from "../lib/signals.js";
 import { keyOf, useList } from "../lib/streams.js";
 import { useClaimUsage, useUsage } from "../lib/usage.js";
 import { Age, badge, failure, group, link, loading, pager } from "./bits.js";
@@ -21,6 +22,8 @@ const LOOKS = [
   [/^(Pending|ContainerCreating|PodInitializing|SchedulingGated|Init:\d)/, "BUSY"],
   [/Err|BackOff|Fail|Kill|Evict|NotReady|Unknown|Lost|Invalid|OutOf|Signal|ExitCode|^Warning$/, "BAD"],
 ];
+/** The columns that hold an age, as KIND/COLUMN. Those of custom kinds have the type "date". */
+const AGING = ["Event/Last Seen", "Event/First Seen", "CronJob/Last Schedule", "Pod/Restarts", "Job/Duration"];
 const collator = new Intl.Collator("en", { numeric: true });
 
 /**
@@ -29,6 +32,26 @@ const collator = new Intl.Collator("en", { numeric: true });
  * @property {(item: ApiObject) => Child} draw
  * @property {(item: ApiObject) => string | number} order its text, or a number by which it is sorted
  */
+
+/** @param {{ text: string, receivedMs: number }} props */
+function Aging({ text, receivedMs }) {
+  useNow();
+  return advanced(text, (Date.now() - receivedMs) / 1000);
+}
+
+/**
+ * Returns the text of a cell. An age in it goes on from what the master has said.
+ * @param {Kind} kind
+ * @param {Column} column
+ * @param {string} text
+ * @param {Json} row with its `cells` and `receivedMs`
+ * @returns {Child}
+ */
+export function liveCell({ kind }, { name, type }, text, { cells, receivedMs }) {
+  const hasEnded = kind === "Job" && (cells.includes("Complete") || cells.includes("Failed"));
+  const isAging = (type === "date" || AGING.includes(`${kind}/${name}`)) && !hasEnded;
+  return isAging ? h(Aging, { text, receivedMs }) : text;
+}
 
 /**
  * @param {string} text
@@ -54,7 +77,8 @@ function columnsOf(kind, columns, { withNamespace, isWide }) {
   const created = (item) => secondsOf(item.metadata.creationTimestamp);
   /** @type {Shown[]} */
   const shown = [];
-  columns.forEach(({ name: given, priority }, index) => {
+  columns.forEach((column, index) => {
+    const { name: given, priority } = column;
     // Some kinds have a timestamp in the place of the age.
     const name = given === "Created At" ? "Age" : given;
     const isEventsName = name === "Name" && kind.kind === "Event";
@@ -74,7 +98,8 @@ function columnsOf(kind, columns, { withNamespace, isWide }) {
       Capacity: (item) => (isVolume && quantity(text(item)) ? bytes(quantity(text(item))) : text(item)),
       Age: (item) => h(Age, { seconds: created(item) }),
     };
-    const draw = (Object.hasOwn(special, name) && special[name]) || text;
+    /** @type {Shown["draw"]} */
+    const draw = (Object.hasOwn(special, name) && special[name]) || ((item) => liveCell(kind, column, text(item), item));
     /** @type {Record<string, Shown["order"]>} */
     const orders = { Age: (item) => -created(item), "Last Seen": (item) => -item.metadata.resourceVersion };
     shown.push({ name, draw, order: (Object.hasOwn(orders, name) && orders[name]) || text });

@@ -7,7 +7,7 @@ import { tags } from "../lib/dom.js";
 import { duration, secondsOf } from "../lib/format.js";
 import { pathOf, podsOf } from "../lib/kinds.js";
 import { yamlOf } from "../lib/manifests.js";
-import { now, useLoad } from "../lib/signals.js";
+import { now, useLoad, useNow } from "../lib/signals.js";
 import { failure, loading } from "../parts/bits.js";
 import { Dialog } from "../parts/dialog.js";
 import { difference } from "../parts/difference.js";
@@ -66,6 +66,8 @@ export function RollBack(asking) {
   const { target, object, path, onClose } = asking;
   const { value: revisions, error } = useLoad((signal) => otherRevisions(asking, signal), path);
   const [index, setIndex] = useState(0);
+  // An option holds only text, so the whole dialog is drawn again for the ages in it.
+  useNow();
   const chosen = revisions?.[index];
   /** @param {Revision} revision */
   const rollBack = ({ template, metadata }) => {

@@ -12,7 +12,7 @@ import { AS_TABLE, keyOf } from "../lib/streams.js";
 import { useClaimUsage, useUsage } from "../lib/usage.js";
 import { Age, link } from "../parts/bits.js";
 import { ApplicationCard, claimMeter, NodeCard } from "../parts/cards.js";
-import { Table } from "../parts/table.js";
+import { liveCell, Table } from "../parts/table.js";
 import { tableSection } from "../parts/table-frame.js";
 import { isRoute, RouteTrafficCard } from "../parts/traffic.js";
 import { Containers } from "./containers.js";
@@ -72,14 +72,18 @@ function chips(entries) {
 function Facts({ kind, object, may, used }) {
   const { metadata, spec } = object;
   const path = pathOf(kind, metadata.namespace, metadata.name);
-  const row = useLoad((signal) => call(path, { accept: AS_TABLE, signal }), path, {
-    version: metadata.resourceVersion,
-  }).value;
+  /** @param {AbortSignal} signal */
+  const load = async (signal) => {
+    const { columnDefinitions, rows } = await call(path, { accept: AS_TABLE, signal });
+    return { columnDefinitions, cells: rows[0]?.cells ?? [], receivedMs: Date.now() };
+  };
+  const row = useLoad(load, path, { version: metadata.resourceVersion }).value;
   /** @type {[string, Child][]} */
   const cells = (row?.columnDefinitions ?? []).flatMap(
-    (/** @type {Column} */ { name }, /** @type {number} */ index) => {
-      const cell = String(row.rows[0]?.cells[index] ?? "");
-      return TOLD.test(name) || /^(|<none>|<unset>)$/.test(cell) ? [] : [[name, cell]];
+    (/** @type {Column} */ column, /** @type {number} */ index) => {
+      const cell = String(row?.cells[index] ?? "");
+      const isLeftOut = TOLD.test(column.name) || /^(|<none>|<unset>)$/.test(cell);
+      return isLeftOut ? [] : [[column.name, liveCell(kind, column, cell, row)]];
     },
   );
   const owners = (metadata.ownerReferences ?? []).map(({ apiVersion, kind, name }) =>
