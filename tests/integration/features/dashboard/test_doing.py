@@ -3,6 +3,7 @@
 import re
 
 import pytest
+import yaml
 from playwright.async_api import expect
 
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NODE, POD, kind_named
@@ -139,10 +140,57 @@ async def test_the_editor_marks_each_mistake_at_its_line_and_saves_what_it_has_s
             saved = await site.client.get(DEPLOYMENT, namespace, "web")
             assert "kubectl.kubernetes.io/last-applied-configuration" in saved.metadata.annotations
 
-            await paste(manifest, text.replace("replicas: 1", "replicas: 3"))
-            await site.run(f"label deploy/web team=blue -n {namespace}")
-            await paste(manifest, text.replace("replicas: 1", "replicas: 4"))
-            await expect(page.locator(".mistakes")).to_contain_text("somebody has changed the object")
+
+async def test_an_edit_is_merged_with_what_has_changed_meanwhile_unless_both_change_one_field(site):
+    variables = [{"name": "A", "value": "old"}, {"name": "B", "value": "old"}]
+    async with site.namespace(workload("web", replicas=0, env=variables)) as namespace:
+        await site.run(f"rollout status deploy/web -n {namespace}")
+        async with site.visit(f"object/apps/Deployment/{namespace}/web/manifest") as page:
+            manifest = editor(page)
+            text = (await text_of(manifest)).replace("value: old", "value: mine", 1)
+            await paste(manifest, text.replace("replicas: 0", "replicas: 2"))
+            await site.run(f"set env deploy/web B=theirs C=007 -n {namespace}")
+            await site.run(f"scale deploy/web --replicas=1 -n {namespace}")
+            await expect(page.locator(".mistakes")).to_contain_text('somebody has changed spec.replicas to "1"')
+
+            await paste(manifest, text)
+            await button(page, "Review and save").click()
+            await button(page, "Save").click()
+            await expect(page.get_by_role("dialog")).to_be_hidden()
+        spec = (await site.client.get(DEPLOYMENT, namespace, "web")).spec
+        assert spec.replicas == 1
+        assert [each.value for each in spec.template.spec.containers[0].env] == ["mine", "theirs", "007"]
+
+
+async def test_the_merge_of_an_edit_knows_removals_additions_and_orders(site):
+    # The text at the start of the edit, the edited one, the stored one, and the result.
+    cases = [
+        ("{a: 1, b: 1}", "{b: 1}", "{a: 1, b: 2, c: 3}", {"b": 2, "c": 3}),
+        ("{a: 1}", "{a: 2}", "{a: 2}", {"a": 2}),
+        ("{a: 1}", "{a: 1, labels: {x: 1}}", "{a: 1, labels: {z: 1}}", {"a": 1, "labels": {"x": 1, "z": 1}}),
+        ("{a: 1, labels: {x: 1}}", "{a: 1}", "{a: 1, labels: {x: 1, z: 1}}", {"a": 1, "labels": {"z": 1}}),
+        (
+            "l: [name: a, name: b]",
+            "l: [name: c, name: a, name: b]",
+            "l: [name: b, name: a]",
+            {"l": [{"name": "c"}, {"name": "b"}, {"name": "a"}]},
+        ),
+        ("{a: {x: 1}, b: 1}", "{b: 1}", "{a: {x: 1, z: 1}, b: 1}", "somebody has changed a to"),
+        ("{a: 1, b: 1}", "{a: 2, b: 1}", "{b: 1}", "somebody has removed a"),
+        ("args: [a, b]", "args: [c, b]", "args: [a, b, d]", "somebody has changed args to"),
+    ]
+    script = """async ([base, mine, theirs]) => {
+        const [{ parse, textOf }, { rebased }] = [await import("./lib/manifests.js"), await import("./lib/merging.js")];
+        try {
+            return textOf(rebased(parse(mine).manifests[0], base, theirs));
+        } catch (error) {
+            return error.message;
+        }
+    }"""
+    async with site.visit() as page:
+        for *texts, result in cases:
+            merged = await page.evaluate(script, texts)
+            assert merged.startswith(result) if isinstance(result, str) else yaml.safe_load(merged) == result
 
 
 async def test_the_editor_is_loaded_on_demand_and_has_colours_indentation_and_undo(site):

@@ -24,9 +24,10 @@ const MANIFESTS_MAX = 100;
  * @param {string} text
  * @param {boolean} isWanted
  * @param {Write} write
+ * @param {string} [version] a new one repeats the dry run
  * @returns {{ value?: Mistake[], error?: Error }}
  */
-export function useMistakes(text, isWanted, write) {
+export function useMistakes(text, isWanted, write, version = "") {
   const settled = useSettled(text, 400);
   const check = async () => {
     if (!isWanted || settled !== text) return undefined;
@@ -42,7 +43,7 @@ export function useMistakes(text, isWanted, write) {
     }
     return mistakes.sort((one, other) => one.line - other.line);
   };
-  return useLoad(check, `${isWanted}/${settled === text}/${text}`);
+  return useLoad(check, `${isWanted}/${settled === text}/${text}`, { version });
 }
 
 /**

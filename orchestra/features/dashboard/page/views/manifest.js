@@ -7,19 +7,19 @@ import { tags } from "../lib/dom.js";
 import { useDraft } from "../lib/drafts.js";
 import { pathOf } from "../lib/kinds.js";
 import { asUpdate, editable, parse, yamlOf } from "../lib/manifests.js";
+import { rebased } from "../lib/merging.js";
 import { action, checkbox, group } from "../parts/bits.js";
 import { Dialog } from "../parts/dialog.js";
 import { difference } from "../parts/difference.js";
 import { ManifestEditor, STRICT, useMistakes, verdict } from "../parts/dry-run.js";
 
-const { div } = tags;
-
-const CHANGED = "somebody has changed the object since you began: discard your changes, and make them again";
+const { div, p } = tags;
 
 /** @param {import("./object.js").Subject} subject */
 export function ManifestTab({ kind, target, object, may }) {
   const path = pathOf(kind, target.namespace, target.name);
-  const [{ base, text }, setText] = useDraft(object.metadata.uid, editable(object));
+  const current = editable(object);
+  const [{ base, text }, setText] = useDraft(object.metadata.uid, current);
   const [isWhole, setWhole] = useState(false);
   const [isAsking, setAsking] = useState(false);
   const isChanged = text !== base;
@@ -31,12 +31,12 @@ export function ManifestTab({ kind, target, object, may }) {
     // A controller's write of the status between the two requests is no conflict with the user's.
     for (let triesLeft = 3; ; triesLeft--) {
       const stored = await call(path);
-      if (editable(stored) !== base) throw new Error(CHANGED);
+      const merged = rebased(manifest, base, editable(stored));
       try {
         return await call(path, {
           method: "PUT",
           type: "application/yaml",
-          body: asUpdate(manifest, stored),
+          body: asUpdate(merged, stored),
           query,
         });
       } catch (error) {
@@ -44,7 +44,7 @@ export function ManifestTab({ kind, target, object, may }) {
       }
     }
   };
-  const check = useMistakes(text, isChanged, update);
+  const check = useMistakes(text, isChanged, update, current);
   const save = async () => {
     const { manifests } = parse(text);
     for (const manifest of manifests) await update(manifest, STRICT, manifests);
@@ -72,6 +72,7 @@ export function ManifestTab({ kind, target, object, may }) {
         Dialog,
         { title: `Save ${target.name}`, verb: "Save", confirm: save, onClose: () => setAsking(false) },
         difference(base, text),
+        current !== base && p(null, "The object has been changed since you began. Those changes stay."),
       ),
   );
 }
