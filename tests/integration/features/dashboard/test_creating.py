@@ -92,6 +92,24 @@ async def test_the_form_deploys_an_image_with_a_host_name_variables_and_a_volume
         claim = await site.client.get(PERSISTENT_VOLUME_CLAIM, namespace, "my-notes-data")
         assert (deployment.spec.strategy.type, *claim.spec.accessModes) == ("Recreate", "ReadWriteOncePod")
         assert "s3cret" not in str(deployment)
+
+        async def deletion(address):
+            await go(page, f"object/{address}")
+            await expect(page.get_by_role("heading", level=1)).to_have_text(address.rpartition("/")[2])
+            await button(page, "Delete").click()
+            return page.get_by_role("dialog")
+
+        dialog = await deletion(f"apps/Deployment/{namespace}/my-notes")
+        await expect(dialog).to_contain_text(
+            "What stays: PersistentVolumeClaim my-notes-data, Secret my-notes-env, Service my-notes, and "
+            "Ingress my-notes.A claim that stays keeps its data."
+        )
+        await expect(dialog).not_to_contain_text("erased")
+        await button(dialog, "Cancel").click()
+        dialog = await deletion(f"-/PersistentVolumeClaim/{namespace}/my-notes-data")
+        await expect(dialog).to_contain_text("The data of the claim my-notes-data is erased")
+        await expect(dialog).to_contain_text("It is in use by my-notes-")
+        await button(dialog, "Cancel").click()
         if not deploys_again:
             return
 

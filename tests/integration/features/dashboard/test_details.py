@@ -12,6 +12,7 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import expect
 
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.printers.ages import human_duration
 from orchestra.pb.core import Event
 from tests.integration.features.dashboard.visits import (
@@ -311,3 +312,30 @@ async def test_the_ages_in_the_masters_cells_advance(site):
                 # Only the browser's clock moves, so no master can have sent the new age.
                 await page.clock.set_system_time(now + timedelta(hours=1.5 * hours))
                 await expect(age).to_have_text("11h")
+
+
+async def test_a_deletion_says_whether_it_erases_data(site, page, shop):
+    async def check(address, words):
+        await go(page, f"object/{address}")
+        await expect(page.get_by_role("heading", level=1)).to_have_text(address.rpartition("/")[2])
+        await button(page, "Delete").click()
+        await expect(page.get_by_role("dialog")).to_contain_text(words)
+        await button(page, "Cancel").click()
+
+    volume = (await site.client.get(PERSISTENT_VOLUME_CLAIM, shop, LONG)).spec.volumeName
+    await check(f"-/Namespace/-/{shop}", f"The data of the claim {LONG} is erased, with its snapshots and copies.")
+    await check(f"-/PersistentVolume/-/{volume}", "Its data is erased once it has no claim")
+    await check(f"-/Secret/{shop}/login", f"It is in use by {LONG[:20]}")
+
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
+    database = workload("db", kind="StatefulSet")
+    database["spec"]["volumeClaimTemplates"] = [{"metadata": {"name": "data"}, "spec": claim}]
+    database["spec"]["persistentVolumeClaimRetentionPolicy"] = {"whenDeleted": "Delete"}
+    async with site.namespace(database) as namespace:
+        await site.run(f"rollout status statefulset/db -n {namespace}")
+        await check(f"apps/StatefulSet/{namespace}/db", "The data of the claim data-db-0 is erased")
+        volume = (await site.client.get(PERSISTENT_VOLUME_CLAIM, namespace, "data-db-0")).spec.volumeName
+        for policy, words in (("Retain", "stays in its PersistentVolume"), ("Delete", "is erased")):
+            patch = {"spec": {"persistentVolumeReclaimPolicy": policy}}
+            await site.client.patch("persistentvolumes", "", volume, patch)
+            await check(f"-/PersistentVolumeClaim/{namespace}/data-db-0", f"data-db-0 {words}")

@@ -71,20 +71,8 @@ function Cordon({ target, object, path, onClose }) {
   );
 }
 
-/** @param {Asking} asking */
-function Delete({ target, object, path, onClose }) {
-  // With the uid, a new object of the same name is never deleted in this one's place.
-  const [body] = useState({ preconditions: { uid: object.metadata.uid }, propagationPolicy: "Background" });
-  const confirm = () => call(path, { method: "DELETE", body });
-  const where = target.namespace ? ` in ${target.namespace}` : "";
-  return h(
-    Dialog,
-    { title: `Delete ${target.name}`, verb: "Delete", confirm, onClose, isDangerous: true },
-    p(null, `This deletes the ${target.kind}${where}, and all that belongs to it. It cannot be undone.`),
-  );
-}
-
 const loadRollBack = lazy(async () => (await import("./roll-back.js")).RollBack);
+const loadDelete = lazy(async () => (await import("./delete.js")).Delete);
 const loadDrain = lazy(async () => (await import("./drain.js")).Drain);
 
 /**
@@ -118,7 +106,7 @@ loadRollBack,
       cordons && may("list", "", "pods") && may("create", "", "pods/eviction"),
 loadDrain,
     ],
-    ["Delete", kind.verbs.includes("delete") && can("delete"), async () => Delete],
+    ["Delete", kind.verbs.includes("delete") && can("delete"), loadDelete],
   ];
   return all.flatMap(([name, isOffered, load]) => (isOffered ? [[name, load]] : []));
 }
