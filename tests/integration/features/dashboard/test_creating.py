@@ -6,12 +6,13 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import expect
 
-from orchestra.objects.kinds import DEPLOYMENT, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.kinds import DEPLOYMENT, JOB, PERSISTENT_VOLUME_CLAIM
 from tests.images import busybox, registry
 from tests.integration.features.dashboard.visits import (
     MARKS,
     button,
     card,
+    confirm,
     editor,
     go,
     paste,
@@ -20,7 +21,7 @@ from tests.integration.features.dashboard.visits import (
     site_of,
     text_of,
 )
-from tests.waiting import until
+from tests.waiting import DEADLINE_SECONDS, until
 
 pytestmark = [*MARKS, pytest.mark.batch("dashboard")]
 # The exhaustive variant of a test also checks accessibility, and deploys a second time.
@@ -239,6 +240,36 @@ async def test_a_pasted_compose_file_is_deployed(site, image, tmp_path):
     await site.run("delete namespace blog --wait=false")
 
 
+async def test_a_compose_service_without_restart_is_corrected_and_restarted(site, image):
+    text = "services: {web: {image: my_notes:1, entrypoint: [sh, -c, 'ecko $WORD']}}"
+    async with site.namespace() as namespace, site.visit("create/compose", namespace) as page:
+
+        async def deploy():
+            await button(page, "Deploy").click()
+            await card(page, "web").get_by_role("link", name="web", exact=True).click()
+
+        await fill(page, Project_name="tasks")
+        await paste_project(page, text, "WORD=hello")
+        await deploy()
+        await page.get_by_role("link", name="Manifest").click()
+        await expect(page.get_by_text("This is made from a Compose file.")).to_be_visible()
+        await button(page, "Edit Compose file").click()
+        await button(page, "Open the file").click()
+        await expect(editor(page, "Compose file")).to_have_text(text)
+        await paste(editor(page, "Compose file"), text.replace("ecko", "echo"))
+        await deploy()
+
+        async def completed_job():
+            await site.run(f"wait job/web --for=condition=complete --timeout={DEADLINE_SECONDS}s -n {namespace}")
+            assert await site.run(f"logs job/web -n {namespace}") == "hello\n"
+            return (await site.client.get(JOB, namespace, "web")).metadata.uid
+
+        first = await completed_job()
+        await confirm(page, "Restart")
+        await until(lambda: site.client.list(JOB, namespace), lambda jobs: [job for job in jobs.items if job.metadata.uid != first])
+        assert await completed_job() != first
+
+
 @pytest.mark.exhaustive
 async def test_the_errors_of_a_pasted_compose_file_are_shown_at_their_lines(site):
     text = "name: blog\nservices:\n  web:\n    image: web$TAG\n    runtime: runsc"
@@ -264,7 +295,10 @@ async def test_the_page_starts_and_updates_a_project_of_the_command_line(site, i
     (tmp_path / ".env").write_text("GREETING=hello")
     for command in ("up -d", "stop"):
         await site.run(f"compose -f {tmp_path / 'compose.yaml'} {command}")
-    async with site.visit("create/compose") as page:
+    async with site.visit("object/batch/Job/wiki/web") as page:
+        await button(page, "Edit Compose file").click()
+        await expect(page.get_by_role("dialog")).to_contain_text(f"Change its Compose file in {tmp_path}")
+        await go(page, "create/compose")
         await paste_project(page, text, "GREETING=hello")
         await expect(change(page, "Job")).to_contain_text("Start")
         await expect(change(page, "web-env-")).to_contain_text("Unchanged")

@@ -145,6 +145,7 @@ async function waitUntilGone(step) {
   const path = await pathTo(step);
   for (const began = performance.now(); performance.now() - began < GONE_MINUTES_MAX * 60_000; ) {
     const stored = await call(path).catch((error) => {
+      if (error.isPassing) return step.object;
       if (!hasCode(error, 404)) throw error;
     });
     if (stored?.metadata.uid !== metadata.uid) return;
@@ -153,6 +154,15 @@ async function waitUntilGone(step) {
   throw new Error(
     `the ${kind} ${metadata.name} has not stopped in ${GONE_MINUTES_MAX} minutes: open its page to see why`,
   );
+}
+
+/**
+ * Deletes a workload, and waits until it and its pods are gone.
+ * @param {ApiObject} object
+ */
+export async function deleteAndWait(object) {
+  await write({ verb: "delete", object });
+  await waitUntilGone({ verb: "delete", object });
 }
 
 /**

@@ -6,6 +6,8 @@ import { useLoad } from "./signals.js";
 const DISCOVERY = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 export const PODS = { group: "", version: "v1", plural: "pods", isNamespaced: true };
 export const EVENTS = { ...PODS, plural: "events" };
+/** The label of all objects of a Compose project. */
+export const COMPOSE_PROJECT = "orchestra.dev/compose-project";
 
 /** @type {Promise<Kind[]> | undefined} */
 let discovered;
@@ -108,6 +110,14 @@ export function titleOf({ kind, plural }) {
   const words =
     shared > 2 && plural.length >= kind.length ? kind.slice(0, shared) + plural.slice(shared) : kind;
   return words.replace(/(?<=.)([A-Z])(?=[a-z])/g, (letter) => ` ${letter.toLowerCase()}`);
+}
+
+/**
+ * Whether an object is the workload of a Compose service.
+ * @param {ApiObject} object
+ */
+export function isComposeService({ metadata, spec }) {
+  return Boolean(metadata.labels?.[COMPOSE_PROJECT] && spec?.template && !metadata.ownerReferences);
 }
 
 const OPERATORS = { In: "in", NotIn: "notin" };

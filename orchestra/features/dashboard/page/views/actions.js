@@ -4,7 +4,7 @@ import { h } from "preact";
 import { useState } from "preact/hooks";
 import { call, merge } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
-import { pathOf } from "../lib/kinds.js";
+import { isComposeService, pathOf } from "../lib/kinds.js";
 import { lazy } from "../lib/lazy.js";
 import { now, useLoad } from "../lib/signals.js";
 import { action, failure } from "../parts/bits.js";
@@ -73,6 +73,8 @@ function Cordon({ target, object, path, onClose }) {
 
 const loadRollBack = lazy(async () => (await import("./roll-back.js")).RollBack);
 const loadDelete = lazy(async () => (await import("./delete.js")).Delete);
+const loadRestartJob = lazy(async () => (await import("./restart-job.js")).RestartJob);
+const loadEditCompose = lazy(async () => (await import("./edit-compose.js")).EditCompose);
 const loadDrain = lazy(async () => (await import("./drain.js")).Drain);
 
 /**
@@ -86,6 +88,10 @@ function offered({ kind, object, may }) {
   const rolls =
     kind.group === "apps" && ROLLED_OUT.includes(kind.kind) && !object.spec.paused && can("patch");
   const revisions = kind.kind === "Deployment" ? "replicasets" : "controllerrevisions";
+  const { annotations, ownerReferences } = object.metadata;
+  // A stopped Job would stay stopped, and that of a CronJob is its owner's to run.
+  const isRestartableJob =
+    kind.group === "batch" && kind.kind === "Job" && !ownerReferences && !object.spec.suspend && !annotations?.["orchestra.dev/stopped-containers"];
   const cordons = !kind.group && kind.kind === "Node" && can("patch");
   /** @type {[string, boolean, () => Promise<(asking: Asking) => Child>][]} */
   const all = [
@@ -95,6 +101,8 @@ function offered({ kind, object, may }) {
       async () => Scale,
     ],
     ["Restart", rolls, async () => Restart],
+    ["Restart", isRestartableJob && can("delete") && may("create", "batch", "jobs"), loadRestartJob],
+    ["Edit Compose file", isComposeService(object) && can("patch") && may("list", "", "secrets"), loadEditCompose],
     [
       "Roll back",
       rolls && may("list", "apps", revisions),

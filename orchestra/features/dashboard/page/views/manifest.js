@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { call, hasCode } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { useDraft } from "../lib/drafts.js";
-import { pathOf } from "../lib/kinds.js";
+import { isComposeService, pathOf } from "../lib/kinds.js";
 import { asUpdate, editable, parse, yamlOf } from "../lib/manifests.js";
 import { rebased } from "../lib/merging.js";
 import { action, checkbox, group } from "../parts/bits.js";
@@ -52,6 +52,9 @@ export function ManifestTab({ kind, target, object, may }) {
   };
   const { managedFields: _managed, ...metadata } = /** @type {Json} */ (object.metadata);
   return group(
+    mayEdit &&
+      isComposeService(object) &&
+      p({ class: "notice IDLE" }, "This is made from a Compose file. To change the service, choose “Edit Compose file” above."),
     div(
       { class: "toolbar" },
       !isChanged && checkbox("With its status", isWhole, setWhole),
