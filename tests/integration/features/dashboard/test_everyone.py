@@ -22,6 +22,29 @@ from tests.integration.features.dashboard.visits import (
 
 pytestmark = [*MARKS, pytest.mark.batch("dashboard")]
 LONG = "a-name-that-goes-on-and-on-without-any-place-to-break"
+# Returns the words that a line break has split, and the choice of namespace if its control is too narrow for it.
+CUT = """() => {
+    const cut = [];
+    const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+    for (let text; (text = texts.nextNode()); ) {
+        if (text.parentElement.closest("code, pre, .editor, .line")) continue;
+        for (const { 0: word, index } of text.data.matchAll(/(?<!\\S)\\p{L}{2,15}(?!\\S)/gu)) {
+            const range = new Range();
+            range.setStart(text, index);
+            range.setEnd(text, index + word.length);
+            if (new Set([...range.getClientRects()].map((each) => each.top)).size > 1) cut.push(word);
+        }
+    }
+    const menu = document.querySelector("header select");
+    if (!menu) return cut;
+    const whole = menu.cloneNode();
+    whole.append(menu.selectedOptions[0].cloneNode(true));
+    Object.assign(whole.style, { position: "absolute", width: "auto", maxWidth: "none" });
+    menu.after(whole);
+    if (whole.offsetWidth > menu.offsetWidth) cut.push(whole.textContent);
+    whole.remove();
+    return cut;
+}"""
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
@@ -69,6 +92,7 @@ async def test_no_view_has_a_serious_fault_or_is_wider_than_the_screen(site, sho
         async def check(what):
             assert await serious_faults(page) == [], what
             assert await page.evaluate("document.documentElement.scrollWidth") <= size["width"], what
+            assert await page.evaluate(CUT) == [], what
 
         await expect(page.locator("html")).to_have_attribute("data-theme", theme)
         for address, sign in views.items():
@@ -93,6 +117,19 @@ async def test_no_view_has_a_serious_fault_or_is_wider_than_the_screen(site, sho
         await button(page, "Sign out").click()
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
         await check("signing in")
+
+
+async def test_the_history_has_whole_words_on_the_narrowest_phone(site, shop):
+    async with site.visit("history", viewport={"width": 320, "height": 640}) as page:
+        await expect(page.locator(".plots canvas").first).to_be_visible()
+        await expect(page.get_by_role("option", name=shop)).to_be_attached()
+        # The figures beside a plot's title depend on the traffic, so every width of theirs is tried.
+        for digits in range(1, 16):
+            await page.locator("figcaption span strong").evaluate_all(
+                "(figures, width) => figures.forEach((each) => { each.style.cssText = `display: inline-block; width: ${width}ch` })",
+                digits,
+            )
+            assert await page.evaluate(CUT) == [], digits
 
 
 async def test_the_keyboard_alone_finds_and_scales_a_workload(site):
