@@ -69,8 +69,7 @@ async def _dashboard(session: Session) -> int:
     settings = session.settings
     # Without a namespace, the page shows all of them, or the only one in which the user has a role.
     opens_one_namespace = settings.is_namespace_explicit or (
-        not await client.can_i("list", "pods")
-        and await client.can_i("list", "pods", settings.namespace)
+        not await client.can_i("list", "pods") and await client.can_i("list", "pods", settings.namespace)
     )
     namespace = settings.namespace if opens_one_namespace else ""
     if page_url:

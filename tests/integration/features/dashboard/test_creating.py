@@ -260,13 +260,18 @@ async def test_a_compose_service_without_restart_is_corrected_and_restarted(site
         await deploy()
 
         async def completed_job():
-            await site.run(f"wait job/web --for=condition=complete --timeout={DEADLINE_SECONDS}s -n {namespace}")
+            await site.run(
+                f"wait job/web --for=condition=complete --timeout={DEADLINE_SECONDS}s -n {namespace}"
+            )
             assert await site.run(f"logs job/web -n {namespace}") == "hello\n"
             return (await site.client.get(JOB, namespace, "web")).metadata.uid
 
         first = await completed_job()
         await confirm(page, "Restart")
-        await until(lambda: site.client.list(JOB, namespace), lambda jobs: [job for job in jobs.items if job.metadata.uid != first])
+        await until(
+            lambda: site.client.list(JOB, namespace),
+            lambda jobs: [job for job in jobs.items if job.metadata.uid != first],
+        )
         assert await completed_job() != first
 
 

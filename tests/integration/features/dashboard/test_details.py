@@ -323,7 +323,9 @@ async def test_a_deletion_says_whether_it_erases_data(site, page, shop):
         await button(page, "Cancel").click()
 
     volume = (await site.client.get(PERSISTENT_VOLUME_CLAIM, shop, LONG)).spec.volumeName
-    await check(f"-/Namespace/-/{shop}", f"The data of the claim {LONG} is erased, with its snapshots and copies.")
+    await check(
+        f"-/Namespace/-/{shop}", f"The data of the claim {LONG} is erased, with its snapshots and copies."
+    )
     await check(f"-/PersistentVolume/-/{volume}", "Its data is erased once it has no claim")
     await check(f"-/Secret/{shop}/login", f"It is in use by {LONG[:20]}")
 

@@ -151,7 +151,9 @@ async def test_an_edit_is_merged_with_what_has_changed_meanwhile_unless_both_cha
             await paste(manifest, text.replace("replicas: 0", "replicas: 2"))
             await site.run(f"set env deploy/web B=theirs C=007 -n {namespace}")
             await site.run(f"scale deploy/web --replicas=1 -n {namespace}")
-            await expect(page.locator(".mistakes")).to_contain_text('somebody has changed spec.replicas to "1"')
+            await expect(page.locator(".mistakes")).to_contain_text(
+                'somebody has changed spec.replicas to "1"'
+            )
 
             await paste(manifest, text)
             await button(page, "Review and save").click()
