@@ -35,7 +35,14 @@ from orchestra.features.ingress.model.exposing import addresses_of, port_of
 from orchestra.features.ingress.waiting import why_unreached
 from orchestra.features.mesh.model.status import MemberData, mesh_data
 from orchestra.hosts.doctor.facts import ClockOffset
-from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, PERSISTENT_VOLUME_CLAIM, SERVICE, STORAGE_CLASS
+from orchestra.objects.kinds import (
+    INGRESS,
+    INGRESS_CLASS,
+    NODE,
+    PERSISTENT_VOLUME_CLAIM,
+    SERVICE,
+    STORAGE_CLASS,
+)
 from orchestra.objects.network.ingress_classes import class_of, served_names
 from orchestra.objects.problems.problem import Problem, Severity
 from orchestra.objects.volumes import is_mirrored_class, storage_class_name_of
@@ -101,7 +108,9 @@ class ClusterChecks:
         await self._run_check("sign-in", self._check_sign_in)
         await self._run_check("the ports of routes", self._check_routes)
         await self._run_check("the mesh", self._fetch_mesh)
-        await self._run_check("the features in use", self._find_features)
+        await self._run_check("the scrapers of metrics", self._find_scrapers)
+        await self._run_check("the use of mirrored volumes", self._find_mirrors)
+        await self._run_check("the backups' setting", self._find_backups)
         # `session.now_ns()` is the time by the master's clock.
         offset_seconds = self._session.now_ns() / NS_PER_SECOND - time.time()
         # The master's clock was read at some moment during the calls above. One more second is a margin.
@@ -119,7 +128,10 @@ class ClusterChecks:
                     return
                 await check()
             except (Unauthorized, Unavailable, DeadlineExceeded) as error:
-                lost = error
+                if await self._answers():
+                    self.own_problems += failed_checks({subject: f"has failed: {error}"}, "try again")
+                else:
+                    lost = error
             except Forbidden:
                 self.skipped.append(f"{subject} (your role does not allow it)")
             except NotSupported:
@@ -127,6 +139,14 @@ class ClusterChecks:
         if lost is not None:
             self.skipped.append(f"{subject}, and the rest of the cluster ({lost.message})")
             raise lost
+
+    async def _answers(self) -> bool:
+        """Whether the cluster still answers a read, with the object or with a refusal."""
+        try:
+            await self._session.client.list(NODE, limit=1, timeout=_MASTER_TIMEOUT_SECONDS)
+        except ApiError as error:
+            return isinstance(error, Forbidden)
+        return True
 
     def _record_failure(self, error: OrchestraError) -> None:
         """Records the error that has ended the examination."""
@@ -229,12 +249,15 @@ class ClusterChecks:
     async def _fetch_mesh(self) -> None:
         self.mesh_members = mesh_data(await self._session.client.mesh_status())["members"]
 
-    async def _find_features(self) -> None:
-        client = self._session.client
+    async def _find_scrapers(self) -> None:
         for selector in _SCRAPER_SELECTORS:
-            self.has_scrapers |= bool((await client.list(SERVICE, labels=selector)).items)
+            self.has_scrapers |= bool((await self._session.client.list(SERVICE, labels=selector)).items)
+
+    async def _find_mirrors(self) -> None:
+        client = self._session.client
         names = {it.metadata.name for it in (await client.list(STORAGE_CLASS)).items if is_mirrored_class(it)}
         claims = (await client.list(PERSISTENT_VOLUME_CLAIM)).items if names else ()
         self.uses_mirrors = any(storage_class_name_of(each) in names for each in claims)
-        with contextlib.suppress(NotSupported):
-            self.has_backup_setting = (await client.backups.report()).is_stored
+
+    async def _find_backups(self) -> None:
+        self.has_backup_setting = (await self._session.client.backups.report()).is_stored

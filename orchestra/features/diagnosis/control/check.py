@@ -66,6 +66,6 @@ def check(name: str, *needs: "Kind | Right", rest_seconds: float = 0) -> Callabl
 
     needs: what a caller must be able to list to see its problems. A namespaced kind counts in the problem's
         namespace, or else in the whole cluster.
-    rest_seconds: how long it is not repeated after it has found nothing, because it asks other machines.
+    rest_seconds: how long it is not repeated while it finds nothing, because it asks other machines.
     """
     return lambda run: Check(name, run, needs, rest_seconds)

@@ -22,6 +22,8 @@ from orchestra.objects.problems.problem import Problem, ProblemKey, Right
 CHECKS: Final = [each for module in MODULES for each in vars(module).values() if isinstance(each, Check)]
 
 _INTERVAL_SECONDS: Final = 1.0
+# The longest rest of a check that has found something.
+_REPAIR_SECONDS: Final = 5.0
 # A viewer waits this long for a check, which is below a client's default deadline.
 _WAIT_SECONDS: Final = 8.0
 _RUN_SECONDS_MAX: Final = 300.0
@@ -44,20 +46,23 @@ class _Runner:
         self._on_change = on_change
         self._is_slow = False
         self._paused_until = 0.0
+        # Until when the results do for a new viewer, and for one who watches.
+        self._fresh_until = 0.0
         self._resting_until = 0.0
         self._is_wanted = asyncio.Event()
-        # Completes with the next run that has not begun yet.
+        # These complete with the run that began last, and with the one after it.
+        self._last_run: asyncio.Future[None] | None = None
         self._next_run: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    def _is_due(self) -> bool:
-        return asyncio.get_running_loop().time() >= max(self._paused_until, self._resting_until)
+    def _has_passed(self, moment: float) -> bool:
+        return asyncio.get_running_loop().time() >= max(self._paused_until, moment)
 
     def request(self, *, is_thorough: bool) -> "asyncio.Future[None] | None":
-        """Returns the end of a new run, or None if the last results have to do."""
-        if not is_thorough and (self._is_slow or not self._is_due()):
+        """Returns the end of a run, or None if the last results have to do."""
+        if not is_thorough and (self._is_slow or not self._has_passed(self._fresh_until)):
             return None
-        if asyncio.get_running_loop().time() < self._paused_until:
-            return None
+        if self._is_slow and self._last_run is not None and not self._last_run.done():
+            return self._last_run
         self._is_wanted.set()
         return self._next_run
 
@@ -72,19 +77,21 @@ class _Runner:
     async def run(self, is_watched: Callable[[], bool]) -> None:
         while True:
             await wait_until_set(self._is_wanted, _INTERVAL_SECONDS)
-            if self._is_wanted.is_set() or (self._is_due() and (self._is_slow or is_watched())):
+            is_due = self._has_passed(self._resting_until) and (self._is_slow or is_watched())
+            if is_due or self._is_wanted.is_set():
                 self._is_wanted.clear()
-                this_run, self._next_run = self._next_run, asyncio.get_running_loop().create_future()
+                self._last_run = self._next_run
+                self._next_run = asyncio.get_running_loop().create_future()
                 try:
                     await self._run_once()
                 finally:
-                    this_run.set_result(None)
+                    self._last_run.set_result(None)
 
     async def _run_once(self) -> None:
         loop = asyncio.get_running_loop()
         before = self.problems, dict(self.guard.failures)
         began = loop.time()
-        cpu_time_before = time.thread_time()
+        cpu_time_before = time.process_time()
         async with self.guard.within(self.check.name, _RUN_SECONDS_MAX):
             found = []
             async for problem in self.check.run(self._cluster):
@@ -93,9 +100,12 @@ class _Runner:
             self.problems = found
         now = loop.time()
         self._is_slow = now - began >= _SLOW_SECONDS
-        self._resting_until = 0 if self.problems or self.guard.failures else now + self.check.rest_seconds
+        rest_seconds = self.check.rest_seconds
+        awaits_repair = self.guard.failures or any(it.severity and not it.is_quiet for it in self.problems)
+        self._fresh_until = now if awaits_repair else now + rest_seconds
+        self._resting_until = now + (min(rest_seconds, _REPAIR_SECONDS) if awaits_repair else rest_seconds)
         # This includes the CPU time of other tasks meanwhile, so a busy leader pauses longer.
-        cpu_seconds = min(time.thread_time() - cpu_time_before, now - began)
+        cpu_seconds = min(time.process_time() - cpu_time_before, now - began)
         if cpu_seconds > _CHEAP_SECONDS:
             self._paused_until = now + min(cpu_seconds * _PAUSE_FACTOR, _PAUSE_SECONDS_MAX)
         if before != (self.problems, self.guard.failures):
@@ -126,7 +136,7 @@ class Diagnosis:
     async def catch_up(self, *, is_thorough: bool) -> None:
         """Repeats the checks, so that the problems reflect what the caller has just done.
 
-        is_thorough: also waits for those that rest or are slow.
+        is_thorough: also waits for those that rest, pause or are slow.
         """
         runs = {run: each for each in self._runners if (run := each.request(is_thorough=is_thorough))}
         if runs:
@@ -148,8 +158,9 @@ class Diagnosis:
             now = self._cluster.now
             by_key: dict[ProblemKey, Problem] = {}
             for problem in found:
-                if problem.key not in by_key:
-                    earlier = self._by_key.get(problem.key)
+                # Of two equally severe ones with one key, the later knows more.
+                if problem.severity >= by_key.get(problem.key, problem).severity:
+                    earlier = None if problem.is_past else self._by_key.get(problem.key)
                     since = min(problem.since or now, earlier.since if earlier else now)
                     by_key[problem.key] = replace(problem, since=since)
             self._by_key = by_key

@@ -291,6 +291,13 @@ class _Viewer:
         return summary
 
     def set_problems(self, problems: Sequence[Problem]) -> None:
+        # An application that is only unreachable needs no line beside that of its Service or route.
+        unreachable = {name for each in problems if not each.is_quiet for name in each.affects}
+        problems = [
+            each
+            for each in problems
+            if not (each.is_quiet and each.is_explained and each.subject in unreachable)
+        ]
         shown = problems[: self._problems_max]
         summary = pb.Summary(
             problems=map(message_of, shown), more_problems=len(problems) - len(shown), bad_sites=0

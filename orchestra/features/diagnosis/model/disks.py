@@ -35,10 +35,19 @@ class Space(NamedTuple):
         return f"{state}: {self.percent}% is used, and {amount_text('memory', self.free_bytes)} is free"
 
 
-def disk_problem(node: str, folder: str, space: Space, used_by_claim: Mapping[ObjectName, int]) -> Problem:
+def disk_problem(
+    node: str,
+    folder: str,
+    space: Space,
+    used_by_claim: Mapping[ObjectName, int],
+    *,
+    has_pressure: bool = False,
+) -> Problem:
     """`folder` is that of a StorageClass, or "" for the agent's data directory."""
     place = f"{folder} on node {node}" if folder else f"node {node}"
     cause = f"the disk of {place} is {space}"
+    if has_pressure:
+        cause += ". Pods are evicted (DiskPressure)"
     largest = [
         f"{claim.namespace}/{claim.name} ({amount_text('memory', used)})"
         for claim, used in sorted(used_by_claim.items(), key=lambda item: (-item[1], item[0]))
@@ -50,7 +59,7 @@ def disk_problem(node: str, folder: str, space: Space, used_by_claim: Mapping[Ob
         remedy += ". `orchestra image prune` deletes the unused images"
     return Problem(
         f"node/{node}/disk{folder}",
-        space.severity or Severity.NONE,
+        Severity.PROBLEM if has_pressure else space.severity or Severity.NONE,
         f"{cause}. Its largest volumes are {abbreviate_names(largest)}" if largest else cause,
         remedy,
         subject=node_name(node),

@@ -88,7 +88,7 @@ def node_problems(nodes: Sequence[core.Node], absent: Collection[str]) -> Iterat
         remedy = (
             "run `orchestra agent --join STRING` on a machine; `orchestra token create` prints the string"
         )
-        yield Problem("node/none", Severity.FATAL, "the cluster has no node, so no pod runs", remedy)
+        yield Problem("node/no-nodes", Severity.FATAL, "the cluster has no node, so no pod runs", remedy)
     ready = list(filter(is_ready, nodes))
     send_only = send_only_nodes(ready)
     for node in nodes:

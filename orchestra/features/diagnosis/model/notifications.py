@@ -109,9 +109,7 @@ class Mute(NamedTuple):
 def former_id(problem: Problem) -> str:
     """Returns the id that a problem has in the mutes and the incidents which 0.7.0 has stored."""
     topic = problem.id.partition("/")[0]
-    if topic in ("mesh", "network"):
-        return "/".join(problem.id.split("/")[:2])
-    if topic not in ("persistentvolumeclaim", "persistentvolume") and problem.id != "node/none":
+    if topic not in ("persistentvolumeclaim", "persistentvolume") and problem.id != "node/no-nodes":
         return problem.id
     first_clause = re.split(r": | \(|; |\. ", problem.cause.lower(), maxsplit=1)[0]
     return "-".join(re.findall(r"(?<![a-z0-9./-])[a-z][a-z0-9./-]*", first_clause))

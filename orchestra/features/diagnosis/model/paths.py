@@ -130,7 +130,7 @@ def _pair(node: str, fault: PathFault) -> frozenset[str]:
 
 def _problems(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -> Iterator[Problem]:
     """Yields problems for one type of fault. Each covers the node with the most remaining broken paths."""
-    for _ in range(_PROBLEMS_MAX):
+    for number in range(_PROBLEMS_MAX):
         peers: defaultdict[str, set[str]] = defaultdict(set)
         for node, fault in reports:
             peers[node].add(fault.peer)
@@ -151,7 +151,8 @@ def _problems(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
         # `fault.percent` is the share of probes that got no answer. Only PacketLoss sets and prints it.
         loss_percent = round(sum(fault.percent for _, fault in covered) / len(covered))
         yield Problem(
-            f"network/{fault_type.name.lower()}/{worst}",
+            # The first keeps its id while the blame moves between nodes.
+            f"network/{fault_type.name.lower()}" + (f"/{worst}" if number else ""),
             Severity.WARNING if fault_type is PathFaultType.PacketLoss else Severity.PROBLEM,
             cause.format(node=worst, others=abbreviate_names(sorted(peers[worst])), percent=loss_percent),
             remedy,

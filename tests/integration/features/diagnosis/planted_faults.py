@@ -70,7 +70,11 @@ def service(target=8080, selects="app"):
 
 
 def ingress(host, port=80, has_tls=False, **spec):
-    path = {"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "app", "port": {"number": port}}}}
+    path = {
+        "path": "/",
+        "pathType": "Prefix",
+        "backend": {"service": {"name": "app", "port": {"number": port}}},
+    }
     spec |= {"rules": [{"host": host, "http": {"paths": [path]}}]}
     spec |= {"tls": [{"hosts": [host], "secretName": "app"}]} if has_tls else {}
     return made("Ingress", "networking.k8s.io/v1", spec=spec)
@@ -78,7 +82,9 @@ def ingress(host, port=80, has_tls=False, **spec):
 
 def certificate(host, days=1000):
     pems = pair(host, ends=datetime.now(UTC) + timedelta(days=days))
-    data = {key: base64.b64encode(pem).decode() for key, pem in zip(("tls.crt", "tls.key"), pems, strict=True)}
+    data = {
+        key: base64.b64encode(pem).decode() for key, pem in zip(("tls.crt", "tls.key"), pems, strict=True)
+    }
     return made("Secret", type="kubernetes.io/tls", data=data)
 
 
@@ -111,7 +117,9 @@ def storage_class(disk):
     async def create(site):
         parameters = {"folder": str(site.disks / disk)}
         fields = {"provisioner": "orchestra.dev/local", "volumeBindingMode": "WaitForFirstConsumer"}
-        await site.apply("default", made("StorageClass", "storage.k8s.io/v1", disk, parameters=parameters, **fields))
+        await site.apply(
+            "default", made("StorageClass", "storage.k8s.io/v1", disk, parameters=parameters, **fields)
+        )
 
     return create
 

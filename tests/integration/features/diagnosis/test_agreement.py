@@ -43,7 +43,9 @@ class Trial:
 
     async def run(self, line):
         namespace = "" if " -n " in line else f"-n {self.namespace}"
-        code, out, err = await typed(f"--server {self.site.cluster.server} {PATIENT_COMMAND} {namespace} {line}")
+        code, out, err = await typed(
+            f"--server {self.site.cluster.server} {PATIENT_COMMAND} {namespace} {line}"
+        )
         return code, out, err
 
     def commands(self):
@@ -84,7 +86,11 @@ class Trial:
     async def check_commands(self):
         code = 0 if self.fault.is_warning else 1
         why = f"why {self.subject or 'node/n2'}"
-        for command, wanted in {"status": code, "doctor": code, **({why: 3 * code} if self.subject else {})}.items():
+        for command, wanted in {
+            "status": code,
+            "doctor": code,
+            **({why: 3 * code} if self.subject else {}),
+        }.items():
             _, problems = await until(
                 lambda: self.reported(command),  # noqa: B023
                 lambda seen: seen[0] == wanted and any(map(self.is_this, seen[1])),  # noqa: B023
@@ -101,7 +107,9 @@ class Trial:
         cause = re.compile(self.fault.cause.removeprefix("(?i)"), re.IGNORECASE)
         lines = verdict(page).get_by_role("listitem").filter(has_text=cause)
         where = f" in {self.namespace}" if self.problem["namespace"] else ""
-        await expect(lines.first).to_contain_text(self.subject and f"{self.problem['kind']} {self.problem['name']}{where}")
+        await expect(lines.first).to_contain_text(
+            self.subject and f"{self.problem['kind']} {self.problem['name']}{where}"
+        )
 
     def is_about_this(self, paragraph):
         where = f" in {self.namespace}" if self.problem["namespace"] else ""

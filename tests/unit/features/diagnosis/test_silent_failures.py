@@ -60,7 +60,9 @@ async def run_cron_job(cluster, seconds, run_seconds, outcome):
 
 
 def cron_job(**spec):
-    made = CRON_JOB.message(metadata={"namespace": "default", "name": "c"}, spec={"schedule": "@every 1m", **spec})
+    made = CRON_JOB.message(
+        metadata={"namespace": "default", "name": "c"}, spec={"schedule": "@every 1m", **spec}
+    )
     job = made.spec.jobTemplate.spec
     job.backoffLimit = 0
     job.template.spec.CopyFrom(samples.pod("p").spec)
@@ -132,7 +134,9 @@ async def test_an_outage_is_a_warning_for_an_hour_and_is_sent_once():
         for _ in range(10):
             survey = await take_survey(cluster.term.publisher, ())
             now = int(time.time())
-            tracker.observe(survey.reports, lambda *each: survey.may_last(*each, 600), (), timing, now=now, elapsed=10)  # noqa: B023
+            tracker.observe(
+                survey.reports, lambda *each: survey.may_last(*each, 600), (), timing, now=now, elapsed=10
+            )  # noqa: B023
             if batch := tracker.due(timing, now):
                 sent.append((batch.occasion, [each.key.id for each in batch.entries]))
                 tracker.delivered(batch, now)
@@ -143,7 +147,9 @@ async def test_an_outage_is_a_warning_for_an_hour_and_is_sent_once():
         await take_down(cluster, 30)
         assert not await causes(cluster, "deployment/")
         await take_down(cluster, 180)
-        assert (await causes(cluster))["deployment/db/outage"].startswith("It had no ready pod for 3m, until 2")
+        assert (await causes(cluster))["deployment/db/outage"].startswith(
+            "It had no ready pod for 3m, until 2"
+        )
         await notify()
         await asyncio.sleep(HOUR)
         assert not await causes(cluster, "deployment/")
@@ -151,7 +157,9 @@ async def test_an_outage_is_a_warning_for_an_hour_and_is_sent_once():
         assert (sent, tracker.incidents) == ([(Occasion.BEGAN, ["deployment/db/outage"])], {})
 
         for replicas in (0, 1):
-            await cluster.objects.mutate(DEPLOYMENT, "default", "db", lambda it: setattr(it.spec, "replicas", replicas))  # noqa: B023
+            await cluster.objects.mutate(
+                DEPLOYMENT, "default", "db", lambda it: setattr(it.spec, "replicas", replicas)
+            )  # noqa: B023
             await asyncio.sleep(90)
         await take_down(cluster, 1)
         assert not await causes(cluster, "deployment/")
@@ -165,7 +173,9 @@ async def test_an_address_is_reported_if_no_node_announces_it():
 
     async with running() as cluster:
         await cluster.leader.join("n2")
-        await cluster.leader.create(service("web", "web", 80, type="LoadBalancer", loadBalancerClass="example.org/a"))
+        await cluster.leader.create(
+            service("web", "web", 80, type="LoadBalancer", loadBalancerClass="example.org/a")
+        )
         await cluster.objects.mutate(SERVICE, "default", "web", assign, subresource="status")
         for node, is_reported in (("n1", False), ("n2", True)):
             event = core.Event(
@@ -214,7 +224,9 @@ async def test_a_full_disk_names_other_tenants_volumes_only_to_those_who_may_lis
         return [each.cause for each in await visible(problems, CallerPermissions(), namespace)]
 
     full = "the disk of /usb on node n1 is full, so writes fail: 100% is used, and 0 is free"
-    assert await seen("", "nodes", "persistentvolumes") == [f"{full}. Its largest volumes are cam/clips (63Mi)"]
+    assert await seen("", "nodes", "persistentvolumes") == [
+        f"{full}. Its largest volumes are cam/clips (63Mi)"
+    ]
     assert await seen("", "nodes") == [full]
     assert await seen("cam", "persistentvolumeclaims") == ["its disk is full, so writes fail. It uses 63Mi"]
     assert await seen("shop", "persistentvolumeclaims") == []

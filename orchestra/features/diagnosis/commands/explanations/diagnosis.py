@@ -53,12 +53,10 @@ class Diagnosis(NamedTuple):
     @property
     def is_unhealthy(self) -> bool:
         """Like `has_remarks`, but a warning does not count, as it does not for `status` and `doctor`."""
-        if not any(each.state == pb.BUSY for each in self.problems):
-            return self.has_remarks
-        # A warning makes the root BUSY, so only its pods show whether it is also still starting.
         roots = (step for step in self.steps if step.depth == 0)
-        containers = (step for step in self.steps if step.container and not step.is_evidence)
-        return any(step.state in (pb.BAD, pb.FAILED) for step in roots) or any(containers)
+        return any(
+            it.state in _UNHEALTHY_STATES and not (it.state == pb.BUSY and it.is_warning) for it in roots
+        )
 
 
 def ref_of(obj: ApiObject) -> pb.Ref:

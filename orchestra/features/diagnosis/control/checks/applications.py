@@ -64,8 +64,7 @@ async def present(cluster: CheckContext) -> AsyncIterator[Problem]:
     dead = {node.metadata.name: unready_since(node) for node in nodes if not is_ready(node)}
     largest = largest_allocatable(nodes)
     for name, entry in bad:
-        # The check of routes reports an application that only they keep from answering.
-        if entry.health is not None and not entry.is_only_unreachable:
+        if entry.health is not None:
             yield _problem_of(cluster, name, entry, entry.health.status, dead, largest)
 
 
@@ -110,6 +109,8 @@ def _problem_of(
         since=since,
         affects=frozenset(ObjectName(*key, kinds.POD.kind) for key in unwell),
         caused_by=node and f"node/{node}",
+        # The check of routes has its cause.
+        is_quiet=entry.is_only_unreachable,
         is_explained=True,
         needs=_needs(name),
     )
@@ -123,17 +124,16 @@ def _is_bad(cluster: CheckContext, application: ObjectName) -> bool:
 @check("containers that ran out of memory", kinds.POD)
 async def kills(cluster: CheckContext) -> AsyncIterator[Problem]:
     await cluster.index.refresh()
-    for key in sorted(cluster.index.oom_killed):
-        pod = cluster.informers.find(kinds.POD, *key)
-        kill = None if pod is None else health.last_oom_kill(pod)
-        if pod is None or kill is None or kill.time < cluster.now - _KILL_SECONDS:
-            continue
-        name = application_of_pod(pod, cluster.informers.find)
-        if not _is_bad(cluster, name):
+    pods = filter(None, (cluster.informers.find(kinds.POD, *key) for key in cluster.index.oom_killed))
+    found = [(kill, pod) for pod in pods if (kill := health.last_oom_kill(pod))]
+    for kill, pod in sorted(found, key=lambda each: (each[0], each[1].metadata.name)):
+        if kill.time > cluster.now - _KILL_SECONDS:
+            name = application_of_pod(pod, cluster.informers.find)
             cause = causes.of_oom_kill(pod, kill.container, name)
             yield Problem(
                 f"{_id_of(name)}/oom",
-                Severity.WARNING,
+                # The problem of a bad application has the same cause.
+                Severity.NONE if _is_bad(cluster, name) else Severity.WARNING,
                 cause.text,
                 cause.remedy or _see_why(name),
                 subject=name,
@@ -158,6 +158,7 @@ async def outages(cluster: CheckContext) -> AsyncIterator[Problem]:
                 f"see why in the dashboard's History, or with `orchestra events -n {name.namespace}`",
                 subject=name,
                 since=int(entry.time),
+                caused_by=next((f"node/{node}" for node in entry.fields), ""),
                 is_past=True,
                 needs=_needs(name),
             )

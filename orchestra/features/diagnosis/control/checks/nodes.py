@@ -1,5 +1,6 @@
 """The checks of the nodes, and of the network between them."""
 
+from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Final
 
@@ -37,11 +38,14 @@ async def mesh(cluster: CheckContext) -> AsyncIterator[Problem]:
     from orchestra.features.mesh.control.administration import status
     from orchestra.features.mesh.control.findings import MEMBER_OFFLINE
 
+    counts: Counter[str] = Counter()
     for each in (await status(assigner, cluster.hub.usage_queries)).findings:
+        counts[each.reason] += 1
+        number = f"/{counts[each.reason]}" if counts[each.reason] > 1 else ""
         # An offline node has a problem of its own.
         is_repeated = each.reason == MEMBER_OFFLINE
         yield Problem(
-            "/".join(filter(None, ("mesh", each.reason.lower(), each.node))),
+            f"mesh/{each.reason.lower()}{number}",
             Severity.FATAL if each.is_failure and not is_repeated else Severity.WARNING,
             each.message,
             each.advice,
@@ -60,7 +64,7 @@ async def policies(cluster: CheckContext) -> AsyncIterator[Problem]:
     }
     if names := sorted(unable):
         cause = f"it cannot enforce network policies, so it gets no pod that one selects: {unable[names[0]]}"
-        yield shared_warning("node/policies", names, cause, RUN_DOCTOR_THERE, is_quiet=True)
+        yield shared_warning("node/network-policies", names, cause, RUN_DOCTOR_THERE, is_quiet=True)
 
 
 @check("the ingress proxies", NODE)
@@ -69,7 +73,7 @@ async def proxies(cluster: CheckContext) -> AsyncIterator[Problem]:
     reports = {} if edge is None else edge.proxies.current_reports()
     if failed := [name for name, report in reports.items() if report.problem]:
         cause = f"it cannot serve routes: {reports[failed[0]].problem}"
-        yield shared_warning("node/proxy", failed, cause, RUN_DOCTOR_THERE)
+        yield shared_warning("node/ingress-proxy", failed, cause, RUN_DOCTOR_THERE)
     if taken := [name for name, report in reports.items() if report.unserved_fronts and not report.problem]:
         cause = f"its proxy {min(reports[taken[0]].unserved_fronts.values())}"
-        yield shared_warning("node/proxy-port", taken, cause, RUN_DOCTOR_THERE)
+        yield shared_warning("node/ingress-proxy-port", taken, cause, RUN_DOCTOR_THERE)

@@ -74,27 +74,38 @@ def _class_folder(volume: storage.PersistentVolume) -> str:
     return (home.rpartition("/")[0] or "/") if home.startswith("/") else ""
 
 
-@check("the nodes' disks")
+def _has_disk_pressure(cluster: CheckContext, name: str) -> bool:
+    node = cluster.informers.find(NODE, "", name)
+    conditions = node.status.conditions if node else ()
+    return any((each.type, each.status) == ("DiskPressure", "True") for each in conditions)
+
+
+@check("the nodes' disks", rest_seconds=2)
 async def disk_space(cluster: CheckContext) -> AsyncIterator[Problem]:
     filling = []
     for node in cluster.informers.of(NODE).names():
         await yield_if_due(for_response=True)
-        filling += [(node, *each) for each in _disks_of(cluster, node) if each[1].severity is not None]
+        for folder, space in _disks_of(cluster, node):
+            has_pressure = not folder and _has_disk_pressure(cluster, node)
+            if space.severity or has_pressure:
+                filling.append((node, folder, space, has_pressure))
+            elif space.severity is Severity.NONE:
+                yield disks.disk_problem(node, folder, space, {})
     by_node = await _claimed_volumes(cluster) if filling else {}
-    stored = [
-        [it for it in by_node.get(node, ()) if _class_folder(it) == folder] for node, folder, _ in filling
-    ]
-    measured = await asyncio.gather(
-        *(_measure(cluster, each[0], on) for each, on in zip(filling, stored, strict=True))
-    )
-    for (node, folder, space), on_disk, spaces in zip(filling, stored, measured, strict=True):
-        used = {claim: each.used_bytes for claim, each in spaces.items()}
-        disk = disks.disk_problem(node, folder, space, used)
-        yield disk
+
+    async def problems_of(node: str, folder: str, space: Space, has_pressure: bool) -> list[Problem]:
+        stored = [each for each in by_node.get(node, ()) if _class_folder(each) == folder]
+        used = {claim: each.used_bytes for claim, each in (await _measure(cluster, node, stored)).items()}
+        disk = disks.disk_problem(node, folder, space, used, has_pressure=has_pressure)
+        if space.severity is not Severity.PROBLEM:
+            return [disk]
         # A mirrored volume has reserved its space.
-        for volume in on_disk if disk.severity is Severity.PROBLEM else ():
-            if (claim := claim_name(volume)) and not volumes.is_mirrored(volume):
-                yield _with_users(cluster, disks.claim_on_full_disk(claim, used.get(claim), disk))
+        claims = filter(None, (claim_name(each) for each in stored if not volumes.is_mirrored(each)))
+        return [disk, *(disks.claim_on_full_disk(claim, used.get(claim), disk) for claim in claims)]
+
+    for problems in await asyncio.gather(*(problems_of(*each) for each in filling)):
+        for problem in problems:
+            yield _with_users(cluster, problem)
 
 
 def _has_own_size(volume: storage.PersistentVolume) -> bool:

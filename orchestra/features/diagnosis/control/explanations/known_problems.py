@@ -33,3 +33,4 @@ def add_problem(explanation: pb.Explanation, problem: Problem) -> None:
 def _worsen(step: pb.Step, state: pb.State.ValueType) -> None:
     if step.state == pb.WELL or (state == pb.BAD and step.state != pb.FAILED):
         step.state = state
+        step.is_warning = state == pb.BUSY

@@ -26,7 +26,7 @@ from orchestra.features.diagnosis.control.route_checks.entry_points import (
     EntryPointChecks,
     is_entry_point,
 )
-from orchestra.features.diagnosis.control.route_checks.observations import Observation
+from orchestra.features.diagnosis.control.route_checks.observations import Cause, Observation
 from orchestra.features.diagnosis.control.route_checks.rules import (
     QueriedUrl,
     RouteRule,
@@ -161,6 +161,11 @@ class RouteChain(CauseChain):
         """Adds the step for an object. `observations` are sorted worst first, and `start` begins the text."""
         state = observations[0].state if observations else pb.WELL
         step = pb.Step(depth=depth, ref=name.ref, state=state)
+        step.is_warning = (
+            state == pb.BUSY
+            and observations[0].is_problem
+            and observations[0].cause is not Cause.UNREADY_PODS
+        )
         texts = [start]
         for each in observations[:_SHOWN_MAX]:
             # Each observation is reduced to the details that the caller may read.
@@ -198,6 +203,7 @@ class RouteChain(CauseChain):
         if step.state == pb.IDLE:
             # The observation is only a note, such as one about an ignored annotation.
             step.state = pb.WELL
+        first_behind = len(self._steps)
         service_states = []
         for rule, backend, observation in (await self._check_backends(entry, rules))[:_SHOWN_MAX]:
             name = ObjectName(backend.namespace, backend.service, kinds.SERVICE.kind)
@@ -208,8 +214,12 @@ class RouteChain(CauseChain):
             step.text = f"{step.text} Requests fail behind it.".lstrip()
         elif pb.BUSY in service_states and step.state == pb.WELL:
             step.state = pb.BUSY
+            step.is_warning = self._are_only_warnings(first_behind, depth + 1)
         if step.state == pb.WELL and entry.is_ours and entry.name.kind in ROUTE_KINDS:
             await self._add_server_errors(step, entry.name)
+
+    def _are_only_warnings(self, start: int, depth: int) -> bool:
+        return all(it.is_warning for it in self._steps[start:] if (it.depth, it.state) == (depth, pb.BUSY))
 
     async def _add_server_errors(self, step: pb.Step, route: ObjectName) -> None:
         """Mentions it if many recent requests of a route have failed, although the checks find no fault.
@@ -340,6 +350,7 @@ class RouteChain(CauseChain):
         if len(self._steps) > 1:
             first = self._steps[0]
             first.state = pb.BAD if any(each.state == pb.BAD for each in self._steps) else pb.BUSY
+            first.is_warning = self._are_only_warnings(1, depth=1)
             first.text += " But not all requests reach it."
 
 

@@ -43,6 +43,8 @@ log = get_logger("insight")
 _RETRY_SECONDS: Final = 1.0
 # A node that becomes ready this soon after its creation is joining, not recovering.
 _JOINING_SECONDS: Final = 60
+# A rollout that takes longer is stuck or paused, and no longer excuses an outage.
+_ROLLOUT_SECONDS: Final = 600
 # A node's Events with these reasons are skipped, because `_node_changed` records the same.
 _NODE_READINESS_REASONS: Final = frozenset(("NodeNotReady", "NodeReady"))
 # An Event's reason, and the names that identify its involved object, are cut to this length.
@@ -88,7 +90,7 @@ class TimelineRecorder:
         self._master = master
         # When each rollout in progress began, by the workload's uid.
         self._rolling: dict[str, float] = {}
-        self._outages = Outages()
+        self._outages = Outages(informers)
 
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
@@ -150,7 +152,8 @@ class TimelineRecorder:
         if old is None:
             return
         uid = old.metadata.uid
-        if outage := self._outages.observe(old, new, self._now(), is_rolling=uid in self._rolling):
+        is_rolling = self._now() < self._rolling.get(uid, 0) + _ROLLOUT_SECONDS
+        if outage := self._outages.observe(old, new, self._now(), is_rolling=is_rolling):
             self._history.add_entry(outage)
         if new is None:
             self._rolling.pop(uid, None)

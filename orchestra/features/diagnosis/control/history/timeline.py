@@ -92,8 +92,8 @@ class Timeline:
                 yield number, encoded
 
     def warnings_since(self, since: float) -> Iterator[pb.Mark]:
-        """Yields the warning Events that have arrived since a time, the newest first."""
-        for _, time, encoded in reversed(list(self._rings[pb.Mark.EVENT, True].entries.values())):
+        """Yields the warning Events that have arrived since a time, the oldest first."""
+        for _, time, encoded in list(self._rings[pb.Mark.EVENT, True].entries.values()):
             if time >= since:
                 yield pb.Mark.FromString(encoded)
 

@@ -136,7 +136,7 @@ class Notifier:
                 may_last = partial(survey.may_last, steady_seconds=channel.timing.steady)
                 channel.state.tracker.rename(survey.renamed())
                 channel.state.tracker.observe(
-                    reports, may_last, mutes, channel.timing, now=now, elapsed=elapsed
+                    reports, may_last, mutes, channel.timing, now=now, elapsed=elapsed, muted=survey.muted
                 )
         for channel in self._channels.values():
             channel.surveyed.set()

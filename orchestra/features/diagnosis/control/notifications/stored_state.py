@@ -39,6 +39,7 @@ class ChannelState:
                 "name": each.report.name,
                 "text": each.report.text,
                 "subject": each.report.subject,
+                "is_past": each.report.is_past,
                 "began": each.began,
                 "ended": each.ended,
                 "told_at": each.told_at,
@@ -66,7 +67,13 @@ def decode_state(data: bytes) -> ChannelState:
             confirmed = Severity(each["confirmed"])
             subject = ObjectName(*map(str, each["subject"])) if each["subject"] else None
             tracker.incidents[ProblemKey(str(each["namespace"]), str(each["id"]))] = Incident(
-                Report(confirmed, str(each["name"]), str(each["text"]), subject),
+                Report(
+                    confirmed,
+                    str(each["name"]),
+                    str(each["text"]),
+                    subject,
+                    is_past=bool(each.get("is_past")),
+                ),
                 began=int(each["began"]),
                 ended=int(each["ended"]),
                 told_at=int(each["told_at"]),

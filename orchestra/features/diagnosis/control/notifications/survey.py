@@ -51,6 +51,8 @@ class Survey:
         self._has_failed_check = any(each.id.startswith(FAILED_CHECK) for each in problems)
         # Those to send.
         self.reports: dict[ProblemKey, Report] = {}
+        # A mute may also name a problem's former id, or its cause.
+        self.muted: set[ProblemKey] = set()
         self._secrets_by_namespace: dict[str, set[str]] = {}
 
     async def fill(self, mutes: Sequence[Mute]) -> None:
@@ -59,11 +61,12 @@ class Survey:
         wanted = []
         for key, problem in self._problems.items():
             await yield_if_due()
-            ids = key.id, former_id(problem)
-            is_muted = any(mute.matches(key.namespace, each) for mute in mutes for each in ids)
-            if ProblemKey("", problem.caused_by) in self._problems:
+            ids = filter(None, (key.id, former_id(problem), problem.caused_by))
+            if any(mute.matches(key.namespace, each) for each in ids for mute in mutes):
+                self.muted.add(key)
+            if not problem.is_past and ProblemKey("", problem.caused_by) in self._problems:
                 effects[problem.caused_by].append(_name_of(problem))
-            elif problem.severity and not problem.is_quiet and not is_muted:
+            elif problem.severity and not problem.is_quiet and key not in self.muted:
                 wanted.append(key)
         for key in _in_fair_order(wanted)[:REPORTS_MAX]:
             await yield_if_due()
@@ -97,6 +100,7 @@ class Survey:
             since=problem.since,
             is_urgent=problem.is_past or (subject is not None and self._is_expiring_job(subject)),
             is_past=problem.is_past,
+            nodes=tuple(each.name for each in problem.affects if each.kind == kinds.NODE.kind),
         )
 
     def _is_expiring_job(self, subject: ObjectName) -> bool:
@@ -131,7 +135,7 @@ class Survey:
         if subject is None:
             return False
         # Nothing is measured on a dead node.
-        if node := self._node_of(subject):
+        for node in (self._node_of(subject), *incident.report.nodes):
             found = self._index.find(kinds.NODE, "", node)
             if found is not None and not is_ready(found):
                 return True

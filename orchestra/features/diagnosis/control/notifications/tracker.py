@@ -19,6 +19,8 @@ INCIDENTS_MAX: Final = 500
 _RESERVED_INCIDENTS: Final = 100
 _FEW_INCIDENTS: Final = 5
 REMINDER_SECONDS: Final = 86400
+# A past event that happens again within this time is not sent again.
+_REPEAT_SECONDS: Final = 3600
 
 
 class Report(NamedTuple):
@@ -32,6 +34,8 @@ class Report(NamedTuple):
     # As in `Problem`.
     since: int = 0
     is_past: bool = False
+    # The other nodes that it concerns. It is not stored.
+    nodes: tuple[str, ...] = ()
     # It is due at once, because it is past or its object will soon be deleted.
     is_urgent: bool = False
 
@@ -113,17 +117,22 @@ class Tracker:
         *,
         now: int,
         elapsed: float,
+        muted: Iterable[ProblemKey] = (),
     ) -> None:
         """Takes in a survey, `elapsed` seconds after the previous one.
 
         may_last: whether a problem's absence from `reports` fails to prove that it has ended.
+        muted: the problems that `mutes` cover in another way than by their keys.
         """
         keys = self.incidents.keys() | reports.keys()
-        self._muted = {key for key in keys if any(mute.matches(*key) for mute in mutes)}
+        self._muted = {key for key in keys if any(mute.matches(*key) for mute in mutes)}.union(muted)
         for key, incident in list(self.incidents.items()):
             incident.unchanged_seconds += elapsed
             if key in reports:
                 _record_presence(incident, reports[key], timing, elapsed)
+                if reports[key].is_past and reports[key].since > incident.told_at + _REPEAT_SECONDS:
+                    incident.told = Severity.NONE
+                    incident.began = reports[key].since
             elif not incident.ended and may_last(key, incident):
                 incident.absent_seconds = 0
             elif not incident.ended:
@@ -147,6 +156,7 @@ class Tracker:
                 _record_presence(incident, report, timing, elapsed=0)
                 if report.is_past and self._knows_problem_of(key):
                     incident.told = incident.confirmed
+                    incident.told_at = now
 
     def _knows_problem_of(self, past: ProblemKey) -> bool:
         """Whether a past event is that of a problem which was sent while it lasted."""

@@ -29,7 +29,10 @@ async def test_a_volumes_problem_is_known_by_its_former_id(annotation, old_id, a
         await asyncio.sleep(15)
         (volume,) = (await cluster.objects.list(PERSISTENT_VOLUME)).items
         await cluster.objects.mutate(
-            PERSISTENT_VOLUME, "", volume.metadata.name, lambda it: it.metadata.annotations.update({annotation: "3 reasons"})
+            PERSISTENT_VOLUME,
+            "",
+            volume.metadata.name,
+            lambda it: it.metadata.annotations.update({annotation: "3 reasons"}),
         )
         await asyncio.sleep(0)
         survey = await take_survey(cluster.term.publisher, ())
