@@ -15,7 +15,7 @@ from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT, PATIENT_COMMAND
 from tests.integration.features.dashboard.visits import go, site_of, verdict
 from tests.integration.features.diagnosis.notifications.receiver import receiving
-from tests.integration.features.diagnosis.planted_faults import WAVES, Remedy
+from tests.integration.features.diagnosis.planted_faults import WAVES, Remedy, app, cron
 from tests.needs import needs, needs_pod_network
 from tests.waiting import until
 

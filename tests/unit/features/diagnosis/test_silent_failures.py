@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from functools import partial
 
 import pytest
 
@@ -130,13 +131,15 @@ async def take_down(cluster, seconds):
 async def test_an_outage_is_a_warning_for_an_hour_and_is_sent_once():
     tracker, timing, sent = Tracker(), Timing(120), []
 
+    async def scale(replicas):
+        await cluster.objects.mutate(DEPLOYMENT, "default", "db", lambda it: setattr(it.spec, "replicas", replicas))
+
     async def notify():
         for _ in range(10):
             survey = await take_survey(cluster.term.publisher, ())
             now = int(time.time())
-            tracker.observe(
-                survey.reports, lambda *each: survey.may_last(*each, 600), (), timing, now=now, elapsed=10
-            )  # noqa: B023
+            may_last = partial(survey.may_last, steady_seconds=600)
+            tracker.observe(survey.reports, may_last, (), timing, now=now, elapsed=10)
             if batch := tracker.due(timing, now):
                 sent.append((batch.occasion, [each.key.id for each in batch.entries]))
                 tracker.delivered(batch, now)
@@ -157,9 +160,7 @@ async def test_an_outage_is_a_warning_for_an_hour_and_is_sent_once():
         assert (sent, tracker.incidents) == ([(Occasion.BEGAN, ["deployment/db/outage"])], {})
 
         for replicas in (0, 1):
-            await cluster.objects.mutate(
-                DEPLOYMENT, "default", "db", lambda it: setattr(it.spec, "replicas", replicas)
-            )  # noqa: B023
+            await scale(replicas)
             await asyncio.sleep(90)
         await take_down(cluster, 1)
         assert not await causes(cluster, "deployment/")
