@@ -1,8 +1,8 @@
 """The commands about certificates work on Gateways, which are custom objects."""
 
 import yaml
-
 from orchestra.features.diagnosis.model.certificates import certificate_finding
+
 from orchestra.features.ingress.commands.https_certificates import list_ingresses_and_gateways
 from orchestra.features.ingress.model.https import (
     RETRY,

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.objects.problems.missing_data import BACKUP_UNKNOWN
 from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
+from orchestra.objects.problems.missing_data import BACKUP_UNKNOWN
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.folder_records import NAMES_MAX, RECORDS, START_EMPTY, Contents, FolderRecord
 from orchestra.pb import agent_v1_pb2 as wire

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from orchestra.features.diagnosis.control.polls import PolledState
 
 from orchestra.control.home import records
 from orchestra.control.home.applications import Standing
@@ -10,7 +11,6 @@ from orchestra.control.home.nodes import away_nodes
 from orchestra.features.diagnosis.control.advice.explanation import advise, examine
 from orchestra.features.diagnosis.control.advice.model import ClusterSnapshot, SimulatedCluster
 from orchestra.features.diagnosis.control.advice.subject import SchedulingSubject
-from orchestra.features.diagnosis.control.polls import PolledState
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
 from orchestra.features.ingress.control.route_table import HostKey, HostPart, SourceRoutes, rank_rule
 from orchestra.objects.exposure.verdicts import EXPOSURE

@@ -4,13 +4,13 @@ import asyncio
 import contextlib
 
 import pytest
+from orchestra.features.diagnosis.control.polls import PolledState
 
 from orchestra.base.errors import Forbidden
 from orchestra.cli.verbs.exposure import footnotes, openings_table
 from orchestra.features.diagnosis.control.exposure.hosts import sign_in_of
 from orchestra.features.diagnosis.control.exposure.listing import list_exposure
 from orchestra.features.diagnosis.control.exposure.reach import NAMES_MAX, Nodes, Reach
-from orchestra.features.diagnosis.control.polls import PolledState
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
 from orchestra.features.ingress.control.route_table import HostPart, rank_rule
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL

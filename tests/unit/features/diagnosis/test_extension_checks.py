@@ -1,11 +1,11 @@
 """What a master tells `orchestra doctor` of its webhooks and APIServices."""
 
 import pytest
+from orchestra.features.diagnosis.api.extension_checks import ExtensionChecks
 
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.extension_client import ExtensionResponse
 from orchestra.base.errors import InternalError
-from orchestra.features.diagnosis.api.extension_checks import ExtensionChecks
 from orchestra.pb import apiregistration
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore

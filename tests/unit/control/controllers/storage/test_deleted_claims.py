@@ -12,9 +12,9 @@ from orchestra.features.diagnosis.control.explanations.chain import CauseChain
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects import volumes
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.problems.deleted_claims import UNDELETE
 from orchestra.objects.problems.missing_data import GoodBackup
-from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.volumes.copies import CONVERT, Copies, Task, read_copies, write_copies
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
 from orchestra.pb import core, meta, storage

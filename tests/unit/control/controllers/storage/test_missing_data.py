@@ -10,8 +10,6 @@ from orchestra.control.controllers.storage.plans.claims import new_volume
 from orchestra.control.controllers.storage.plans.missing_data import UNUSED_RECORDS_MAX, forgotten_records
 from orchestra.informers.folder_caches import FolderCaches, change_records
 from orchestra.objects import volumes
-from orchestra.objects.problems import missing_data
-from orchestra.objects.problems.missing_data import START_EMPTY, GoodBackup
 from orchestra.objects.kinds import (
     CONFIG_MAP,
     CRON_JOB,
@@ -22,6 +20,8 @@ from orchestra.objects.kinds import (
     PERSISTENT_VOLUME_CLAIM,
     POD,
 )
+from orchestra.objects.problems import missing_data
+from orchestra.objects.problems.missing_data import START_EMPTY, GoodBackup
 from orchestra.objects.volumes import folder_records, matching
 from orchestra.objects.volumes.copies import Copies, Copy, write_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord

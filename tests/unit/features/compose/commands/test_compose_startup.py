@@ -10,8 +10,8 @@ from orchestra.features.compose.conversion.converter import convert
 from orchestra.features.compose.conversion.target import Target
 from orchestra.features.compose.loading import MemoryReader, load_project
 from orchestra.features.published_ports.commands import port_lines
-from orchestra.objects.problems import missing_data
 from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
+from orchestra.objects.problems import missing_data
 from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.pb import core
 

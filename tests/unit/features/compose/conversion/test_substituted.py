@@ -1,8 +1,8 @@
 """The values of variables are only in Secrets."""
 
 import pytest
-
 from orchestra.features.diagnosis.control.exposure.findings import old_project_findings
+
 from orchestra.objects.pods.isolation import OPTIONS_REVISION_LABEL, RUNTIME_LABEL
 from orchestra.objects.pods.start_order import PROTECTED
 from orchestra_agent.pod_model.spec.environment import expand

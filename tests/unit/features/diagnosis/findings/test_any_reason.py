@@ -6,13 +6,13 @@ from pathlib import Path
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from orchestra.features.mesh.model.findings import doctor_findings
 
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.explanations.containers import container_steps
 from orchestra.features.diagnosis.control.notifications import causes
-from orchestra.features.diagnosis.model.nodes import node_problems
 from orchestra.features.diagnosis.model.masters import link_problems, master_problems
-from orchestra.features.mesh.model.findings import doctor_findings
+from orchestra.features.diagnosis.model.nodes import node_problems
 from orchestra.features.mesh.model.status import mesh_data
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults
 from orchestra.objects.workloads.applications import ObjectName

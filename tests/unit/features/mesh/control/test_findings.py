@@ -1,6 +1,7 @@
 """The problems that `orchestra mesh status`, doctor and the dashboard report."""
 
 from orchestra.features.mesh.model.findings import doctor_findings
+
 from orchestra.features.mesh.model.status import mesh_data
 from orchestra.pb.mesh_v1_pb2 import NodeState, Path
 from tests.unit.features.mesh.control.machines import HOME, VM, cluster_of_sites, settle

@@ -7,9 +7,9 @@ import time
 import pytest
 from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store
+from orchestra.features.diagnosis.model.certificates import certificate_finding
 
 from orchestra.base.errors import NotFound
-from orchestra.features.diagnosis.model.certificates import certificate_finding
 from orchestra.features.ingress.control.certificates import acme_client, acme_orders
 from orchestra.features.ingress.control.certificates.acme_client import AcmeError
 from orchestra.features.ingress.control.certificates.ca_secrets import home_authority
