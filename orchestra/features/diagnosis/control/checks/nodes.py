@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import AsyncIterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.long_work import compute_in_thread_if
@@ -14,6 +14,9 @@ from orchestra.objects.kinds import NETWORK_POLICY, NODE
 from orchestra.objects.pods.network import why_no_policies
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.problems.problem import Problem, Severity
+
+if TYPE_CHECKING:
+    from orchestra.pb import sites_v1_pb2 as sites
 
 # More nodes than this are checked in a thread.
 _FEW_NODES: Final = 200
@@ -36,22 +39,27 @@ async def mesh(cluster: CheckContext) -> AsyncIterator[Problem]:
         return
     await import_in_thread("orchestra.features.mesh.control.administration")
     from orchestra.features.mesh.control.administration import status
-    from orchestra.features.mesh.control.findings import MEMBER_OFFLINE
 
     counts: Counter[str] = Counter()
     for each in (await status(assigner, cluster.hub.usage_queries)).findings:
         counts[each.reason] += 1
-        number = f"/{counts[each.reason]}" if counts[each.reason] > 1 else ""
-        # An offline node has a problem of its own.
-        is_repeated = each.reason == MEMBER_OFFLINE
-        yield Problem(
-            f"mesh/{each.reason.lower()}{number}",
-            Severity.FATAL if each.is_failure and not is_repeated else Severity.WARNING,
-            each.message,
-            each.advice,
-            subject=node_name(each.node) if each.node else None,
-            is_quiet=is_repeated,
-        )
+        yield mesh_problem(each, counts[each.reason])
+
+
+def mesh_problem(finding: "sites.Finding", number: int = 1) -> Problem:
+    """`number` counts the findings with this reason."""
+    from orchestra.features.mesh.control.findings import MEMBER_OFFLINE
+
+    # An offline node has a problem of its own.
+    is_repeated = finding.reason == MEMBER_OFFLINE
+    return Problem(
+        f"mesh/{finding.reason.lower()}" + (f"/{number}" if number > 1 else ""),
+        Severity.FATAL if finding.is_failure and not is_repeated else Severity.WARNING,
+        finding.message,
+        finding.advice,
+        subject=node_name(finding.node) if finding.node else None,
+        is_quiet=is_repeated,
+    )
 
 
 @check("network policies", NODE)
