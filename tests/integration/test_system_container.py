@@ -160,15 +160,15 @@ def test_a_node_runs_ordinary_images_and_cleans_up(inside: list[str], tmp_path: 
 
 
 def test_the_checks_know_a_container_and_whether_it_may_nest(inside: list[str]) -> None:
-    def findings(*through: str) -> str:
+    def problems(*through: str) -> str:
         facts = parse_facts(run(*inside, *through, "sh", "-c", FACTS_SCRIPT, "sh", ""), 0, 0)
         host = ExaminedHost("box", ADDRESS, facts, MachinePurpose())
         return "\n".join(map(str, (*installation_problems(host), *mirror_problems(facts, host.purpose))))
 
-    assert "a container cannot use DRBD" in findings()
-    assert "nesting" not in findings()
+    assert "a container cannot use DRBD" in problems()
+    assert "nesting" not in problems()
     # Like AppArmor in a container without nesting, this makes mounting fail.
-    assert "security.nesting=true" in findings("setpriv", "--bounding-set=-sys_admin")
+    assert "security.nesting=true" in problems("setpriv", "--bounding-set=-sys_admin")
 
 
 @pytest.mark.parametrize(

@@ -71,7 +71,7 @@ async def test_an_agent_and_a_master_refuse_each_other(tmp_path: Path) -> None:
             await start_alone(site, "m1")
             await until_refusal_is_logged(site, "n1")
             _, out, _ = await until(lambda: site.run("status", "-s", FIRST), lambda ran: "refused" in ran[1])
-            assert "n1 is refused" in out
+            assert "node/n1: It is refused" in out
 
             await site.stop("n1")
             await start_agent(site, "n1", ADDRESS, 21000)

@@ -258,7 +258,8 @@ def test_a_node_keeps_its_pods_while_its_agent_is_refused_as_too_old():
         stored = world.state.get(NODE, "", HOME)
         assert stored.status.nodeInfo == before.status.nodeInfo
         assert [taint.effect for taint in stored.spec.taints] == ["NoSchedule"]
-        assert "n1 is refused" in next(node_problems([stored])).problem
+        problem = next(node_problems([stored], absent=()))
+        assert (problem.subject.name, "it is refused" in problem.cause) == ("n1", True)
         workloads.check_intact()
         await node.lose_power(silently=True)
         await world.until(has_moved(workloads, "web"), 600.0, 1.0)

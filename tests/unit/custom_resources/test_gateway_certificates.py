@@ -1,8 +1,8 @@
 """The commands about certificates work on Gateways, which are custom objects."""
 
 import yaml
-from orchestra.features.diagnosis.model.certificates import certificate_finding
 
+from orchestra.features.diagnosis.control.route_checks.certificates import certificate_fault
 from orchestra.features.ingress.commands.https_certificates import list_ingresses_and_gateways
 from orchestra.features.ingress.model.https import (
     RETRY,
@@ -46,5 +46,5 @@ async def test_list_retry_and_the_doctor(shell):
     assert "is tried again" in await shell.good("certificate retry gateway/g")
     assert RETRY in await shell.good("get gateway g -o yaml")
     [found] = await list_ingresses_and_gateways(shell.client, "", print)
-    finding = certificate_finding(found, *read_certificate_statuses(found.metadata.annotations), 0)
-    assert finding.problem == "the certificate of gateway default/g has a problem: refused"
+    fault = certificate_fault(found, *read_certificate_statuses(found.metadata.annotations), 0)
+    assert fault.text == "The certificate of gateway default/g has a problem: refused."

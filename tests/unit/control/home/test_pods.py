@@ -3,7 +3,6 @@
 import asyncio
 
 import pytest
-from orchestra.features.diagnosis.control.polls import PolledState
 
 from orchestra.control.home import records
 from orchestra.control.home.applications import Standing
@@ -11,7 +10,7 @@ from orchestra.control.home.nodes import away_nodes
 from orchestra.features.diagnosis.control.advice.explanation import advise, examine
 from orchestra.features.diagnosis.control.advice.model import ClusterSnapshot, SimulatedCluster
 from orchestra.features.diagnosis.control.advice.subject import SchedulingSubject
-from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
+from orchestra.features.diagnosis.control.checks import exposure
 from orchestra.features.ingress.control.route_table import HostKey, HostPart, SourceRoutes, rank_rule
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, SERVICE, STATEFUL_SET
@@ -21,6 +20,7 @@ from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.conformance.place import message
 from tests.unit.control.home.cluster import SECRET, service_of, sites, workload
+from tests.unit.features.diagnosis.checking import run_checks, sources_of
 from tests.unit.features.ingress.control.leader import ingress
 
 RAN = {Standing.RAN_AT_HOME.value}
@@ -203,18 +203,14 @@ async def test_status_names_the_pods_on_the_vm_that_have_become_private(home):
     await home.create(service_of("debug"))
     await home.create(*(workload(name, "StatefulSet", spec=spec) for name, spec in specs.items()))
     assert await home.places("vault") == {"vm"}
-    plane = home.leader.runner.control_plane
-    sources = InsightSources(plane.hub, plane.controllers.context.selections, lambda: None, tracker_of(home))
-    polled = PolledState(sources, MastersInfo("m1"))
-    await polled.poll_exposure()
-    assert not polled.exposure_findings
+    sources = sources_of(home.leader, tracker_of(home))
+    assert not await run_checks(sources, exposure.misplaced_pods)
 
     for name in specs:
         await home.objects.mutate(STATEFUL_SET, "default", name, choose("private"))
     await asyncio.sleep(1)
-    await polled.poll_exposure()
-    (finding,) = polled.exposure_findings
-    assert finding.problem.endswith("with their Secrets: default/vault-0 on vm")
+    (problem,) = await run_checks(sources, exposure.misplaced_pods)
+    assert problem.cause.endswith("with their Secrets: default/vault-0 on vm")
 
 
 async def test_private_ports_and_workloads_keep_their_namespace_at_home(home):

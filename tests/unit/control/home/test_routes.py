@@ -88,12 +88,12 @@ async def test_a_wildcard_of_a_private_name_stays_at_home(home, sharing):
     (warning,) = (each for each in await home.leader.events("blog") if each.startswith("KeyStaysAtHome"))
     assert "the private name nas.example.org has the same key" in warning
     edge = await home.leader.runner.control_plane.edge.get()
-    assert [each.id for each in edge.away.findings({"vm"})] == ["exposure/shared-key/vm/blog.example.org"]
+    assert [each.id for each in edge.away.problems({"vm"})] == ["exposure/shared-key/vm/blog.example.org"]
 
     await home.objects.delete(INGRESS, "default", "nas")
     await asyncio.sleep(2)
     assert holds(vm, secret("any", *wildcard))
-    assert not list(edge.away.findings({"vm"}))
+    assert not list(edge.away.problems({"vm"}))
 
 
 async def test_a_private_path_loses_its_passwords_but_does_not_fall_to_a_public_rule(home):

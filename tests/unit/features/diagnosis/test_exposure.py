@@ -4,14 +4,14 @@ import asyncio
 import contextlib
 
 import pytest
-from orchestra.features.diagnosis.control.polls import PolledState
 
 from orchestra.base.errors import Forbidden
 from orchestra.cli.verbs.exposure import footnotes, openings_table
+from orchestra.features.diagnosis.control.checks import exposure
 from orchestra.features.diagnosis.control.exposure.hosts import sign_in_of
 from orchestra.features.diagnosis.control.exposure.listing import list_exposure
 from orchestra.features.diagnosis.control.exposure.reach import NAMES_MAX, Nodes, Reach
-from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
+from orchestra.features.diagnosis.control.sources import MastersInfo
 from orchestra.features.ingress.control.route_table import HostPart, rank_rule
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.objects.exposure.policy import DEFAULT_SCOPE, INHERITED_SITES, INHERITED_UNTIL, Policy
@@ -25,6 +25,7 @@ from orchestra.pb import core, discovery
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.security.access.calls import CALLER, Caller, MasterCaller
+from tests.unit.features.diagnosis.checking import run_checks, sources_of
 from tests.unit.features.ingress.control.leader import Agent, ingress, leading
 from tests.waiting import until
 
@@ -35,10 +36,7 @@ MASTERS = MastersInfo("m1", lambda: [api.ClusterMember(name="m1", api_address=f"
 class Home:
     def __init__(self, leader):
         self.leader, self.objects = leader, leader.objects
-        plane = leader.runner.control_plane
-        self.sources = InsightSources(
-            plane.hub, plane.controllers.context.selections, lambda: plane.edge.actor
-        )
+        self.sources = sources_of(leader)
 
     async def join(self, name, address, public_address="none", **more):
         agent = Agent(name, address, **more)
@@ -60,10 +58,9 @@ class Home:
     async def listing(self):
         return await list_exposure(self.sources, MASTERS)
 
-    async def findings(self):
-        polled = PolledState(self.sources, MASTERS)
-        await polled.poll_exposure()
-        return polled.exposure_findings
+    async def problems(self):
+        checks = exposure.inherited, exposure.misplaced_pods, exposure.shared_keys, exposure.old_projects
+        return await run_checks(self.sources, *checks, masters=MASTERS)
 
     async def reaches(self):
         openings = (await self.listing()).openings
@@ -115,7 +112,7 @@ async def test_a_vm_that_joins_serves_only_what_is_created_later_or_chosen():
         reaches = await cluster.reaches()
         assert (reaches["old.org"][0], reaches["new.org"][0]) == ("INTERNET", "PRIVATE")
         assert [await leader.addresses(name) for name in ("old", "new")] == [[VM], [PI]]
-        assert await cluster.findings() == ()
+        assert await cluster.problems() == []
 
 
 async def test_a_published_port_is_public_and_listed_at_the_vm_only_while_its_pod_is_there():
@@ -159,11 +156,11 @@ async def test_the_overview_names_what_is_open_only_since_an_upgrade():
         await cluster.annotate(SERVICE_CIDR, "kubernetes", INHERITED_UNTIL, str(joined - 1))
         assert (await cluster.reaches())["nas.home.arpa"] == ("FORWARDED", ["pi"])
         await cluster.annotate(SERVICE_CIDR, "kubernetes", INHERITED_UNTIL, str(joined))
-        (finding,) = await cluster.findings()
-        assert finding.problem.endswith(
+        (problem,) = await cluster.problems()
+        assert problem.cause.endswith(
             "before the upgrade: nas.home.arpa, port 10256 (health checks), pods, cluster IPs"
         )
-        assert "`orchestra exposure close-inherited`" in finding.remedy
+        assert "`orchestra exposure close-inherited`" in problem.remedy
         listing = await cluster.listing()
         assert "the internet, at vm (inherited)" in openings_table(
             listing.openings, is_wide=False, headers=True
@@ -171,7 +168,7 @@ async def test_the_overview_names_what_is_open_only_since_an_upgrade():
         assert await cluster.leader.addresses("lan") == [VM]
 
         await cluster.annotate(SERVICE_CIDR, "kubernetes", INHERITED_SITES, "")
-        assert await cluster.findings() == ()
+        assert await cluster.problems() == []
         assert await cluster.leader.addresses("lan") == [PI]
 
 

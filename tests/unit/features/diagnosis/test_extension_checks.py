@@ -1,11 +1,11 @@
-"""What a master tells `orchestra doctor` of its webhooks and APIServices."""
+"""What the leader reports about webhooks and APIServices."""
 
 import pytest
-from orchestra.features.diagnosis.api.extension_checks import ExtensionChecks
 
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.extension_client import ExtensionResponse
 from orchestra.base.errors import InternalError
+from orchestra.features.diagnosis.control.checks.extensions import ExtensionChecks
 from orchestra.pb import apiregistration
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
@@ -31,10 +31,10 @@ async def test_dead_webhooks_are_found_without_a_write(objects):
     hooks = hook("dead", deployments), hook("hangs", failurePolicy="Ignore"), hook("denies"), hook("odd")
     await objects.create(configuration("Validating", *hooks))
     revision = objects.store.revision
-    blocking, slow = await ExtensionChecks(objects).faults()
-    assert (blocking.fatal, slow.fatal, objects.store.revision) == (True, False, revision)
-    assert "its Service default/hooks has no ready pod" in blocking.problem
-    assert blocking.problem.endswith("It blocks these writes: create and update of deployments.apps")
+    blocking, slow = await ExtensionChecks(objects).problems()
+    assert (blocking.is_fatal, slow.is_fatal, objects.store.revision) == (True, False, revision)
+    assert "its Service default/hooks has no ready pod" in blocking.cause
+    assert blocking.cause.endswith("It blocks these writes: create and update of deployments.apps")
     assert "`orchestra delete validatingwebhookconfiguration checks`" in slow.remedy
     assert all(request["dryRun"] for _, request in objects.remote.transport.calls)
 
@@ -43,8 +43,8 @@ async def test_a_webhook_that_fails_only_real_reviews_is_found_after_one(objects
     await objects.create(configuration("Mutating", hook("odd", rule("services"))))
     with pytest.raises(InternalError):
         await objects.create(builders.service("web"))
-    (fault,) = await ExtensionChecks(objects).faults()
-    assert "gives no valid answer" in fault.problem
+    (fault,) = await ExtensionChecks(objects).problems()
+    assert "gives no valid answer" in fault.cause
 
 
 async def test_a_webhook_that_has_to_admit_its_own_pods_is_noticed(objects):
@@ -55,9 +55,9 @@ async def test_a_webhook_that_has_to_admit_its_own_pods_is_noticed(objects):
         hook("wise", rule("pods"), objectSelector=others),
     )
     await objects.create(configuration("Mutating", *hooks))
-    locked, risky = await ExtensionChecks(objects).faults()
-    assert locked.problem.endswith("No new pod of it can start, because it has to admit its own pods")
-    assert (risky.fatal, "well.example.com" in risky.problem) == (False, True)
+    locked, risky = await ExtensionChecks(objects).problems()
+    assert locked.cause.endswith("No new pod of it can start, because it has to admit its own pods")
+    assert (risky.is_fatal, "well.example.com" in risky.cause) == (False, True)
 
 
 async def test_dead_conversions_and_api_services_are_found(objects):
@@ -71,6 +71,6 @@ async def test_dead_conversions_and_api_services_are_found(objects):
     service.CopyFrom(await objects.create(service))
     service.status.conditions.add(type="Available", status="False", reason="MissingEndpoints")
     await objects.update(service, subresource="status")
-    conversion, aggregated = await ExtensionChecks(objects).faults()
+    conversion, aggregated = await ExtensionChecks(objects).problems()
     assert "`orchestra patch crd widgets.example.com --type merge" in conversion.remedy
     assert "`orchestra delete apiservice v1.a.example.com`" in aggregated.remedy

@@ -18,7 +18,6 @@ from orchestra.features.diagnosis.control.sources import InsightSources, Masters
 from orchestra.objects.kinds import POD
 from orchestra.pb import insight_v1_pb2 as pb
 from tests.unit.features.diagnosis.route_checks.test_route_checks import Cluster, service, site
-from tests.unit.features.ingress.control.ingresses.signing_in import dashboard, protected
 from tests.unit.features.ingress.control.leader import leading
 from tests.unit.store import samples
 
@@ -112,7 +111,7 @@ async def test_a_card_whose_details_fail_keeps_its_state():
 
 async def test_a_crash_of_the_publisher_does_not_read_as_a_lost_leadership():
     async with running() as (cluster, sources):
-        publisher = OverviewPublisher(sources, MastersInfo("m1"), cluster.objects)
+        publisher = OverviewPublisher(sources, MastersInfo("m1"), cluster.objects, ClusterHistory(0))
         publisher.index.follow = fails
         task = asyncio.create_task(publisher.run())
         with pytest.raises(InternalError, match="the overview has crashed with KeyError"):
@@ -138,16 +137,15 @@ async def test_an_explanation_keeps_its_other_steps(advise, text):
         assert [step.text for step in steps] == ["It has no node.", f"The check of its causes {text}"]
 
 
-async def test_a_dead_sign_in_provider_is_a_problem_only_while_routes_need_it():
-    async def sign_in_provider():
-        return "https://id.example"
+async def test_a_dead_sign_in_provider_is_a_problem_even_if_no_route_needs_it():
+    answers = [""]
 
     async def sign_in_problem():
-        return "https://id.example did not answer"
+        return answers[-1]
 
     async with running(sign_in_problem=sign_in_problem) as (cluster, _):
-        cluster.leader.runner.control_plane.sign_in_provider = sign_in_provider
         assert "sign-in/provider" not in await problems_of(cluster)
-        await cluster.leader.create(dashboard(), service("web", "web", 80), protected("web", "web.org/ web"))
+        answers.append("https://id.example did not answer")
         await asyncio.sleep(35)
-        assert "nobody can sign in to" in (await problems_of(cluster))["sign-in/provider"]
+        text = (await problems_of(cluster))["sign-in/provider"]
+        assert text.endswith("nobody can sign in with it: https://id.example did not answer.")

@@ -47,7 +47,7 @@ GARAGE = host("pi3", "192.168.1.11", "garage", AGENT, dialled_address="203.0.113
 
 
 def survey(*hosts, is_blocked=lambda probe: False, is_routed=False):
-    """Only PUBLIC and NAME lead to a host from outside. Returns the places, and the findings by host."""
+    """Only PUBLIC and NAME lead to a host from outside. Returns the places, and the problems by host."""
     lans = topology.group_by_lan(hosts)
     answers = {}
     for probe in topology.plan_probes(hosts, lans):
@@ -113,22 +113,22 @@ def test_routed_networks_are_one_site():
 
 
 def test_a_vm_behind_nat_gets_the_address_that_ssh_has_dialled():
-    places, findings = survey(PI1, VM, PI2)
-    assert (places, findings) == ([Place(0), Place(1, PUBLIC, PUBLIC, is_hub=True), Place(0)], {})
+    places, problems = survey(PI1, VM, PI2)
+    assert (places, problems) == ([Place(0), Place(1, PUBLIC, PUBLIC, is_hub=True), Place(0)], {})
     assert topology.needs_mesh([PI1, VM, PI2], places)
 
 
 def test_a_master_behind_a_dns_name_advertises_its_own_address_and_has_the_name_in_its_certificate():
     office = host("pc", "10.0.0.5", "office", AGENT)
-    places, findings = survey(PI1._replace(given_address=f"{NAME}:4000"), office)
-    assert (places, findings) == ([Place(0, is_hub=True), Place(1)], {})
+    places, problems = survey(PI1._replace(given_address=f"{NAME}:4000"), office)
+    assert (places, problems) == ([Place(0, is_hub=True), Place(1)], {})
     listed = InventoryHost("pi1", roles=BOTH, agent={"public-address": f"{NAME}:4000"})
     settings = plans.settings_across_sites("master", listed, PI1.address, Installation())
     assert (settings["advertise"], settings["tls-san"]) == ("192.168.1.11:7070", [NAME])
     # Without an agent, only the name leads to the master.
     alone = host("nas", "192.168.1.2", "home", frozenset(["master"]), given_address=NAME)
-    places, findings = survey(alone, office)
-    assert (places[0].master_address, findings) == (NAME, {})
+    places, problems = survey(alone, office)
+    assert (places[0].master_address, problems) == (NAME, {})
 
 
 def test_a_host_behind_nat_is_known_by_ipv4_beside_a_master_on_the_ipv6_internet():
@@ -139,14 +139,14 @@ def test_a_host_behind_nat_is_known_by_ipv4_beside_a_master_on_the_ipv6_internet
 
 
 def test_a_vm_that_cannot_reach_its_own_public_address_advertises_its_private_one():
-    places, findings = survey(VM, PI1, is_blocked=lambda probe: probe.source == probe.target)
-    assert (places[0], findings) == (Place(0, PUBLIC, is_hub=True), {})
+    places, problems = survey(VM, PI1, is_blocked=lambda probe: probe.source == probe.target)
+    assert (places[0], problems) == (Place(0, PUBLIC, is_hub=True), {})
 
 
 def test_a_forwarded_ssh_port_is_no_public_address_and_equal_addresses_overlap():
     hosts = VM, PI1, GARAGE
-    places, findings = survey(*hosts)
-    assert (places[1:], findings) == ([Place(1, overlaps=True), Place(2, overlaps=True)], {})
+    places, problems = survey(*hosts)
+    assert (places[1:], problems) == ([Place(1, overlaps=True), Place(2, overlaps=True)], {})
     examined = [
         ExaminedHost(each.name, each.address, each.facts, each.purpose, place.site, place.master_address)
         for each, place in zip(hosts, places, strict=True)
@@ -157,27 +157,27 @@ def test_a_forwarded_ssh_port_is_no_public_address_and_equal_addresses_overlap()
 
 @pytest.mark.parametrize("is_all_blocked", [False, True])
 def test_a_blocked_port_is_named(is_all_blocked):
-    _, findings = survey(VM, PI1, is_blocked=lambda probe: is_all_blocked or probe.port == WIREGUARD_PORT)
-    assert findings["vm"].is_fatal
-    assert f"pi1 cannot reach UDP port 7072 of vm at {PUBLIC}" in findings["vm"].problem
+    _, problems = survey(VM, PI1, is_blocked=lambda probe: is_all_blocked or probe.port == WIREGUARD_PORT)
+    assert problems["vm"].is_fatal
+    assert f"pi1 cannot reach UDP port 7072 of vm at {PUBLIC}" in problems["vm"].cause
 
 
 def test_a_new_host_is_stopped_by_the_blocked_port_of_an_installed_one():
     installed = VM._replace(purpose=MachinePurpose(BOTH, BOTH))
-    _, findings = survey(installed, PI1, is_blocked=lambda probe: True)
-    assert list(findings) == ["pi1"]
+    _, problems = survey(installed, PI1, is_blocked=lambda probe: True)
+    assert list(problems) == ["pi1"]
 
 
 def test_sites_without_any_public_address_are_refused():
-    _, findings = survey(PI1, GARAGE)
-    assert "2 sites (pi1; pi3), and none of them can be reached" in findings["pi1"].problem
+    _, problems = survey(PI1, GARAGE)
+    assert "2 sites (pi1; pi3), and none of them can be reached" in problems["pi1"].cause
 
 
 def test_a_master_without_an_agent_works_only_without_the_mesh():
     only_master = MachinePurpose(frozenset(["master"]))
     hosts = VM._replace(purpose=only_master), PI1._replace(purpose=MachinePurpose(AGENT))
-    places, findings = survey(*hosts)
-    assert (findings, topology.needs_mesh(hosts, places)) == ({}, False)
+    places, problems = survey(*hosts)
+    assert (problems, topology.needs_mesh(hosts, places)) == ({}, False)
     assert "give vm the role agent too" in survey(hosts[0], PI1)[1]["vm"].remedy
     assert "give pi1 the role agent too" in survey(VM, PI1._replace(purpose=only_master))[1]["pi1"].remedy
 

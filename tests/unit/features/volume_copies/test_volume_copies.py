@@ -247,8 +247,8 @@ async def test_no_failover_follows_a_planned_stop_without_a_last_copy(site, stop
         await site.lead(("n2", "n3"))
     await site.crash("a")
     assert await site.places("a") == {"n1"}
-    (finding,) = (each for each in volume_problems(await site.volume("a")) if "fail over" in each.problem)
-    assert "stopped in good order" in finding.problem
+    (problem,) = (each for each in volume_problems(await site.volume("a")) if "fail over" in each.cause)
+    assert "stopped in good order" in problem.cause
 
     site.refusals = {}
     site.liveness.connected("n1", "", site.clock.monotonic_ns())

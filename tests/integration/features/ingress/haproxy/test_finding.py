@@ -15,7 +15,7 @@ def add_program(folder: Path, version: str) -> None:
 def test_the_bundled_one_comes_first_and_an_untested_one_last(tmp_path, monkeypatch):
     def version_and_problems():
         found = haproxy_program.find_haproxy()
-        return found.version, [each.problem for each in haproxy_version_problems(found, "a remedy")]
+        return found.version, [each.cause for each in haproxy_version_problems(found, "a remedy")]
 
     monkeypatch.setenv("PATH", f"{tmp_path}/first:{tmp_path}/second")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))

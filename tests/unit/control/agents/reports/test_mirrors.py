@@ -85,8 +85,8 @@ async def reporting():
 
 
 def hidden_on(found):
-    findings = [each for each in node_problems([found]) if each.id == "node/staticpodshidden"]
-    return "".join(each.problem for each in findings if not each.is_quiet)
+    problems = [each for each in node_problems([found], absent=()) if each.id == "node/staticpodshidden"]
+    return "".join(each.cause for each in problems if not each.is_quiet)
 
 
 def invalid(hash_):

@@ -1,13 +1,19 @@
 """The values of variables are only in Secrets."""
 
-import pytest
-from orchestra.features.diagnosis.control.exposure.findings import old_project_findings
+import asyncio
 
+import pytest
+
+from orchestra.features.diagnosis.control.checks import exposure
+from orchestra.objects.kinds import kind_of
 from orchestra.objects.pods.isolation import OPTIONS_REVISION_LABEL, RUNTIME_LABEL
 from orchestra.objects.pods.start_order import PROTECTED
 from orchestra_agent.pod_model.spec.environment import expand
 from tests.unit.features.compose.conversion.converting import node, run, service
+from tests.unit.features.diagnosis.checking import run_checks, sources_of
+from tests.unit.features.ingress.control.leader import leading
 from tests.unit.objects.traffic import making
+from tests.unit.store import samples
 
 FILES = {".env": b"V=marked", "more.env": b"a:b=marked\nPLAIN=${V}"}
 
@@ -129,13 +135,19 @@ def test_what_an_older_node_would_get_wrong_is_refused(keys, is_refused):
 
 
 @pytest.mark.parametrize(("keys", "kind"), [("restart: always", "Deployment"), ("restart: 'no'", "Job")])
-def test_status_names_a_project_of_an_older_release(keys, kind):
+async def test_status_names_a_project_of_an_older_release(keys, kind):
     result = run(service(keys))
     workload = result.all(kind)["app"]
-    assert not list(old_project_findings([workload, type(workload)()]))
-    del workload.metadata.annotations[PROTECTED]
-    [finding] = old_project_findings([workload])
-    assert finding.problem.endswith(f": {result.conversion.project}")
+    workload.metadata.namespace = "default"
+    async with leading() as leader:
+        await leader.create(workload, samples.deployment("other"))
+        assert not await run_checks(sources_of(leader), exposure.old_projects)
+        await leader.objects.mutate(
+            kind_of(workload), "default", "app", lambda live: live.metadata.annotations.pop(PROTECTED)
+        )
+        await asyncio.sleep(1)
+        [problem] = await run_checks(sources_of(leader), exposure.old_projects)
+    assert problem.cause.endswith(f": {result.conversion.project}")
 
 
 def test_a_default_is_converted_like_a_written_value():

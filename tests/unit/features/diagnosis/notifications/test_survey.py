@@ -12,7 +12,7 @@ from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
 from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra.pb.insight_v1_pb2 import Problem
+from orchestra.pb import ledger_v1_pb2 as ledger
 from tests.unit.control.controllers.storage.test_missing_data import claim_of_size
 from tests.unit.features.diagnosis.route_checks.test_route_checks import running, service, site, workload
 from tests.unit.store import samples
@@ -62,15 +62,18 @@ async def test_causes_have_no_output_of_programs_and_no_values_of_secrets():
 
 
 async def test_a_dead_node_stands_for_its_applications_and_ends_none_of_its_problems():
-    async with running() as cluster:
+    report = ledger.Report()
+
+    async def backups():
+        return report
+
+    async with running(backups=backups) as cluster:
         await cluster.leader.join("n2")
         await cluster.pod("web", "0.0.0.0:8080")
         await cluster.leader.create(service("web", "web", 8080), site("web"))
         await cluster.objects.mutate(NODE, "", "n1", lambda node: setattr(node.spec, "unschedulable", True))
         assert not (await survey_of(cluster)).reports
-        cluster.term.publisher.polled.backup_problems = [
-            Problem(id="backups/incomplete/n1", text="It lacks a.")
-        ]
+        report.problems.add(id="backups/incomplete/n1", text="It lacks a.")
         assert list((await survey_of(cluster)).reports) == [("", "backups/incomplete/n1")]
         await cluster.agent.disconnect()
         await asyncio.sleep(60)

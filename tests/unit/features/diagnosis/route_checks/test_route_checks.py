@@ -91,12 +91,12 @@ class Cluster:
 
 
 @asynccontextmanager
-async def running():
+async def running(**masters):
     async with leading() as leader:
         agent = await leader.join("n1")
         plane = leader.runner.control_plane
         sources = InsightSources(plane.hub, plane.controllers.context.selections, lambda: plane.edge.actor)
-        term = InsightLeader(leader.objects, sources, ClusterHistory(0), MastersInfo("m1"), None)
+        term = InsightLeader(leader.objects, sources, ClusterHistory(0), MastersInfo("m1", **masters), None)
         task = asyncio.create_task(term.publisher.run())
         yield Cluster(leader, agent, term)
         assert not task.done()

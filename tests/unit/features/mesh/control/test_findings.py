@@ -1,7 +1,6 @@
 """The problems that `orchestra mesh status`, doctor and the dashboard report."""
 
-from orchestra.features.mesh.model.findings import doctor_findings
-
+from orchestra.features.diagnosis.control.checks.nodes import mesh_problem
 from orchestra.features.mesh.model.status import mesh_data
 from orchestra.pb.mesh_v1_pb2 import NodeState, Path
 from tests.unit.features.mesh.control.machines import HOME, VM, cluster_of_sites, settle
@@ -55,7 +54,7 @@ async def test_nodes_that_do_not_answer_or_cannot_encrypt_are_shown_as_such():
             ("MemberOffline", "pi1", True),
             ("NoAnswer", "pi2", False),
         ]
-        assert [each.is_fatal for each in doctor_findings(status)] == [True, False, False]
+        assert [mesh_problem(each).is_fatal for each in status.findings] == [True, False, False]
 
 
 async def test_two_sites_behind_nat_are_told_which_port_to_forward():

@@ -7,9 +7,9 @@ import time
 import pytest
 from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store
-from orchestra.features.diagnosis.model.certificates import certificate_finding
 
 from orchestra.base.errors import NotFound
+from orchestra.features.diagnosis.control.route_checks.certificates import certificate_fault
 from orchestra.features.ingress.control.certificates import acme_client, acme_orders
 from orchestra.features.ingress.control.certificates.acme_client import AcmeError
 from orchestra.features.ingress.control.certificates.ca_secrets import home_authority
@@ -199,8 +199,8 @@ async def test_plain_http_works_while_the_authority_cannot_be_reached(leader, au
     assert authority.agent.decide(f"http://{WEB}/") == "web:80"
     found = await leader.objects.get(INGRESS, "default", "web")
     (standing,) = read_certificate_statuses(found.metadata.annotations)
-    finding = certificate_finding(found, standing, int(time.time()))
-    assert "ingress default/web has a problem: cannot use" in finding.problem
+    fault = certificate_fault(found, standing, int(time.time()))
+    assert "ingress default/web has a problem: cannot use" in fault.text
     await asyncio.sleep(60)
     assert len(authority.calls) < 10
     authority.errors.clear()

@@ -16,11 +16,11 @@ def problems(**faults):
         network = {"type": "PodNetwork", "status": str(not own), "reason": reason, "message": message}
         conditions = [{"type": "Ready", "status": "True"}, network]
         nodes.append(core.Node(metadata={"name": name}, status={"conditions": conditions}))
-    return [finding.problem for finding in node_problems(nodes, absent=())]
+    return [problem.cause for problem in node_problems(nodes, absent=())]
 
 
 @pytest.mark.parametrize("fault_type", PathFaultType)
-def test_every_type_of_fault_has_a_finding(fault_type):
+def test_every_type_of_fault_has_a_problem(fault_type):
     (problem,) = problems(vm=[PathFault(fault_type, "pi")], pi=[])
     assert "vm" in problem
     assert "pi" in problem
@@ -32,8 +32,8 @@ def test_a_fault_in_the_words_of_another_version_is_quoted(reason):
     node = core.Node(
         metadata={"name": "a"}, status={"conditions": [{"type": "Ready", "status": "True"}, network]}
     )
-    assert [each.problem for each in node_problems([node])] == [
-        "the pod network does not work on a (a says: b is silent)"
+    assert [(each.subject.name, each.cause) for each in node_problems([node], absent=())] == [
+        ("a", "the pod network does not work: b is silent")
     ]
 
 
@@ -65,9 +65,9 @@ def test_a_node_that_is_not_ready_because_it_hears_nothing_is_told_from_one_that
     ]
     nodes = [core.Node(metadata={"name": name}) for name in "abc"]
     nodes[0].status.MergeFrom(core.NodeStatus(conditions=conditions))
-    assert [finding.problem for finding in node_problems(nodes)] == [
-        "node b is not ready: packets have come from there, but none arrives there",
-        "node c is not ready",
+    assert [(each.id, each.cause) for each in node_problems(nodes, absent=())] == [
+        ("node/b", "it is not ready: packets have come from there, but none arrives there"),
+        ("node/c", "it is not ready"),
     ]
 
 
@@ -89,5 +89,6 @@ def test_a_condition_is_read_as_it_was_written(pairs):
 )
 def test_a_machine_that_vouches_for_its_pods_need_not_be_switched_on(reason, advice):
     ready = {"type": "Ready", "status": "Unknown", "reason": reason}
-    (finding,) = node_problems([core.Node(metadata={"name": "n1"}, status={"conditions": [ready]})])
-    assert advice in finding.remedy
+    node = core.Node(metadata={"name": "n1"}, status={"conditions": [ready]})
+    (problem,) = node_problems([node], absent=())
+    assert advice in problem.remedy

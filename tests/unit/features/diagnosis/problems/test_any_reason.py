@@ -6,11 +6,10 @@ from pathlib import Path
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from orchestra.features.mesh.model.findings import doctor_findings
 
-from orchestra.features.diagnosis.control import health
+from orchestra.features.diagnosis.control import causes, health
+from orchestra.features.diagnosis.control.checks.nodes import mesh_problem
 from orchestra.features.diagnosis.control.explanations.containers import container_steps
-from orchestra.features.diagnosis.control.notifications import causes
 from orchestra.features.diagnosis.model.masters import link_problems, master_problems
 from orchestra.features.diagnosis.model.nodes import node_problems
 from orchestra.features.mesh.model.status import mesh_data
@@ -57,8 +56,7 @@ def test_each_reason_in_each_place():
                 node("a", {**ready, "status": "Unknown", "reason": reason}),
             ):
                 assert health.of_node(each).status
-                assert all(map(str, node_problems([each])))
-                causes.of_node(each)
+                assert all(map(str, node_problems([each], absent=())))
         for state in ("waiting", "terminated"):
             container = {"name": "main", "state": {state: {"reason": reason}}}
             container["lastState"] = {"terminated": {"reason": reason, "exitCode": 1}}
@@ -72,11 +70,11 @@ def test_each_reason_in_each_place():
             assert all(
                 step.text for step in container_steps(pod, ObjectName.of(pod), [pb.Mark(reason=reason)])
             )
-            causes.of_pod(pod, ObjectName.of(pod))
+            causes.of_pod(pod, ObjectName.of(pod), largest={})
         member = api.ClusterMember(id="1", name="m1", started=True, leader=True, reason=reason, problem="ill")
-        (finding,) = *master_problems([member], {"1": [member]}), *link_problems({"1": [member]})
-        assert "ill" in finding.problem
-        assert doctor_findings(sites.MeshStatus(findings=[{"reason": reason}]))
+        (problem,) = *master_problems([member], {"1": [member]}), *link_problems({"1": [member]})
+        assert "ill" in problem.cause
+        assert mesh_problem(sites.Finding(reason=reason)).severity
 
 
 def test_enum_values_of_a_newer_agent():

@@ -1,13 +1,13 @@
 """The doctor says what a node lacks for mirrored volumes, and how to install it."""
 
 import pytest
-from tests.unit.hosts.doctor.test_problems import NODE, read
 
 from orchestra.features.diagnosis.model.volumes import mirror_setup_problems
 from orchestra.features.drbd.hosts import mirror_problems
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import MASTER
 from tests.mirrored_volumes import supporting_node
+from tests.unit.hosts.doctor.test_problems import NODE, read
 
 DROPPING = "nft table inet mine {\nnft chain in {\nnft type filter hook input priority 0; policy drop;"
 

@@ -44,18 +44,18 @@ def test_a_master_is_believed_about_its_own_disk(condition: MemberCondition) -> 
     members, own = three(), three()
     members[2].active = False
     own[2].reason, own[2].problem = condition.reason, condition.problem
-    (finding,) = master_problems(members, {"2": own})
-    assert finding.problem == f"master m2: {condition.problem}"
-    assert "disk" in finding.remedy
+    (problem,) = master_problems(members, {"2": own})
+    assert problem.cause == f"master m2: {condition.problem}"
+    assert "disk" in problem.remedy
 
 
 def test_a_master_that_runs_behind_a_broken_link_is_not_to_be_started() -> None:
     members, own = three(), three()
     members[2].active, members[2].unreached, own[0].unreached = False, True, True
     views = {"0": members, "2": own}
-    (finding,) = master_problems(members, views)
-    assert finding.problem == "master m2 runs, but does not follow the leader"
-    assert [each.problem for each in link_problems(views)] == [
+    (problem,) = master_problems(members, views)
+    assert problem.cause == "master m2 runs, but does not follow the leader"
+    assert [each.cause for each in link_problems(views)] == [
         "master m0 does not reach master m2 at h2:7071",
         "master m2 does not reach master m0 at h0:7071",
     ]
@@ -70,7 +70,7 @@ def test_nodes_that_do_not_reach_a_master_which_runs() -> None:
         api.Detour(node="a", unreached=["h0:7070"], relay="m1"),
         api.Detour(node="c", unreached=["h1:7070"]),
     ]
-    assert [each.problem for each in detour_problems(detours, members)] == [
+    assert [each.cause for each in detour_problems(detours, members)] == [
         "nodes a, b do not reach master m0 at h0:7070, which leads; relayed by m1",
         "node c does not reach master m1 at h1:7070",
     ]
@@ -79,5 +79,5 @@ def test_nodes_that_do_not_reach_a_master_which_runs() -> None:
 def test_a_leader_that_only_the_doctor_misses_is_not_to_be_started() -> None:
     members = three()
     members[0].active = False
-    (finding,) = master_problems(members, {})
-    assert finding.problem == "master m0 leads, but this machine does not reach it at h0:7070"
+    (problem,) = master_problems(members, {})
+    assert problem.cause == "master m0 leads, but this machine does not reach it at h0:7070"

@@ -19,6 +19,6 @@ from orchestra.hosts.doctor.purpose import MachinePurpose
 def test_restic_is_missed_only_where_backups_need_it(role, flags, has_restic, is_used_on_nodes, said):
     purpose = MachinePurpose(frozenset([role]), flags={role: flags})
     found = restic_problems(purpose, has_restic=has_restic, is_used_on_nodes=is_used_on_nodes)
-    assert [said in each.problem and "copy restic 0.18" in each.remedy for each in found] == (
+    assert [said in each.cause and "copy restic 0.18" in each.remedy for each in found] == (
         [True] if said else []
     )
