@@ -74,7 +74,8 @@ class Trial:
 
     async def reported(self, command):
         """Returns a command's exit code and its problems."""
-        code, out, _ = await self.run(f"{command} -o json")
+        code, out, err = await self.run(f"{command} -o json")
+        assert out, (self.namespace, command, err)
         report = json.loads(out)
         if command == "doctor":
             found = [each for each in report["findings"] if each["scope"] == "cluster"]
@@ -148,23 +149,20 @@ async def test_all_five_places_agree(wave, tmp_path, disks):
     async with chromium() as browser, site_of(browser, 3, **options) as site, receiving() as receiver:
         site.disks, site.backups = disks, backups
         trials = [Trial(site, fault) for fault in WAVES[wave]]
-
-        async def each(step):
-            async with asyncio.TaskGroup() as group:
-                for trial in trials:
-                    group.create_task(step(trial), name=trial.namespace)
-
         for trial in trials:
             await site.run(f"create namespace {trial.namespace}")
             await trial.take(trial.fault.plant)
-        await each(Trial.check_commands)
+        for trial in trials:
+            await trial.check_commands()
         await site.run(f"notify add http://{receiver.address}/ --after=1s")
         async with site.visit() as page:
             for trial in trials:
                 await trial.check_page(page)
-            await each(lambda trial: trial.check_messages(receiver))
-            await each(lambda trial: trial.take(trial.fault.repair))
-            await each(Trial.check_quiet)
+                await trial.check_messages(receiver)
+            for trial in trials:
+                await trial.take(trial.fault.repair)
+            for trial in trials:
+                await trial.check_quiet()
             await go(page, "?namespace=")
             await expect(verdict(page)).to_contain_text("All is well")
         lasting = [each for each in receiver.problems() if "oom-once" not in each]
