@@ -277,7 +277,7 @@ WAVES = {
         ),
         Fault(
             "expired", [server(), service(), certificate("d.test", -1), ingress("d.test", has_tls=True)],
-            "ingress/app/certificate", "has expired", [certificate("d.test")],
+            "ingress/app", "has expired", [certificate("d.test")],
         ),
         Fault(
             "expiring", [server(), service(), certificate("e.test", 3), ingress("e.test", has_tls=True)],
