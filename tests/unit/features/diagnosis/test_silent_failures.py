@@ -132,7 +132,9 @@ async def test_an_outage_is_a_warning_for_an_hour_and_is_sent_once():
     tracker, timing, sent = Tracker(), Timing(120), []
 
     async def scale(replicas):
-        await cluster.objects.mutate(DEPLOYMENT, "default", "db", lambda it: setattr(it.spec, "replicas", replicas))
+        await cluster.objects.mutate(
+            DEPLOYMENT, "default", "db", lambda it: setattr(it.spec, "replicas", replicas)
+        )
 
     async def notify():
         for _ in range(10):

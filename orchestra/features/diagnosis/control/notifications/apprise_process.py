@@ -144,12 +144,15 @@ def _outcome(names: Sequence[str], reasons: Sequence[str]) -> Failure | None:
         return Failure(why)
     who = abbreviated_list([names[index] for index in missed])
     return Failure(
-        f"{len(missed)} of {len(names)} recipients ({who}) missed a message: {why}", is_partial=True
+        f"{len(missed)} of {len(names)} recipients ({who}) missed a message: {why}", missed=list(missed)
     )
 
 
 def send(
-    url: str, message: Message | None, on_progress: Callable[[Failure | None], None] = lambda _: None
+    url: str,
+    message: Message | None,
+    on_progress: Callable[[Failure | None], None] = lambda _: None,
+    only: Sequence[int] = (),
 ) -> Failure | None:
     """`on_progress` gets the result that holds if no further recipient answers."""
     service = load_service(url)
@@ -171,10 +174,12 @@ def send(
     body = fit(message.paragraphs, room)
     recipients = Recipients(service)
     names = recipients.masked_names()
-    reasons = [describe_error(TimeoutError())] * len(names)
+    wanted = only or range(len(names))
+    reasons = [describe_error(TimeoutError()) if index in wanted else "" for index in range(len(names))]
     for index in recipients.select_each():
-        reasons[index] = _why_not_sent(sender, body, message)
-        on_progress(_outcome(names, reasons))
+        if index in wanted:
+            reasons[index] = _why_not_sent(sender, body, message)
+            on_progress(_outcome(names, reasons))
     return _outcome(names, reasons)
 
 
@@ -200,9 +205,9 @@ def _exit_with_master() -> None:
 
 
 def main() -> None:
-    url, message = json.loads(sys.stdin.readline())
+    url, message, only = json.loads(sys.stdin.readline())
     threading.Thread(target=_exit_with_master, daemon=True).start()
-    _print_result(send(url, Message(*message) if message else None, _print_result))
+    _print_result(send(url, Message(*message) if message else None, _print_result, only))
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@ import importlib.util
 import json
 import os
 import sys
+from collections.abc import Sequence
 from typing import Final
 
 from orchestra.aio.loading import import_in_thread
@@ -22,8 +23,8 @@ _MESSAGE_SECONDS: Final = 60
 _HEARTBEAT_SECONDS: Final = 15
 
 
-async def send_message(url: str, message: Message | None) -> Failure | None:
-    """Without a message, this only checks the URL."""
+async def send_message(url: str, message: Message | None, only: Sequence[int] = ()) -> Failure | None:
+    """Without a message, this only checks the URL. `only` is an earlier attempt's `Failure.missed`."""
     if importlib.util.find_spec("apprise") is None:
         return Failure("the leading master lacks the Python library apprise")
     try:
@@ -41,7 +42,7 @@ async def send_message(url: str, message: Message | None) -> Failure | None:
     assert process.stdout is not None
     result = b""
     try:
-        process.stdin.write(json.dumps([url, message]).encode() + b"\n")
+        process.stdin.write(json.dumps([url, message, only]).encode() + b"\n")
         async with asyncio.timeout(_MESSAGE_SECONDS):
             async for line in process.stdout:
                 result = line

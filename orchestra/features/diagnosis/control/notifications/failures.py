@@ -3,6 +3,7 @@
 import os
 import socket
 import ssl
+from collections.abc import Sequence
 from typing import NamedTuple
 
 
@@ -10,8 +11,12 @@ class Failure(NamedTuple):
     why: str
     # The settings are wrong, so a retry cannot help.
     is_invalid: bool = False
-    # Some recipients have got the message, so it must not be sent again.
-    is_partial: bool = False
+    # If some recipients have got the message, the indexes of the others.
+    missed: Sequence[int] = ()
+
+    @property
+    def is_partial(self) -> bool:
+        return bool(self.missed)
 
 
 def describe_status(status: int) -> str:

@@ -6,9 +6,10 @@ repeated if its leader dies before it has recorded the delivery.
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
@@ -20,7 +21,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.diagnosis.control.notifications.delivery import send_heartbeat, send_message
 from orchestra.features.diagnosis.control.notifications.failures import Failure
-from orchestra.features.diagnosis.control.notifications.messages import greeting, message_of
+from orchestra.features.diagnosis.control.notifications.messages import Message, greeting, message_of
 from orchestra.features.diagnosis.control.notifications.stored_state import ChannelState, decode_state
 from orchestra.features.diagnosis.control.notifications.survey import take_survey
 from orchestra.features.diagnosis.control.notifications.tracker import Timing
@@ -42,6 +43,8 @@ _KEY_PREFIX: Final = b"/orchestra/notifications/"
 _SAVE_RETRY_SECONDS: Final = 10
 _RETRY_SECONDS_MIN: Final = 2
 _RETRY_SECONDS_MAX: Final = 300
+_OWED_MAX: Final = 20
+_OWED_ATTEMPTS_MAX: Final = 12
 _numbers: Final = itertools.count()
 
 
@@ -206,6 +209,14 @@ def _problem_id(secret: str) -> str:
     return f"notification/{secret.removeprefix(settings.SECRET_PREFIX)}"
 
 
+class _Owed(NamedTuple):
+    message: Message
+    recipients: Sequence[int]
+    # The Unix time of the next attempt.
+    due: int
+    attempts: int = 1
+
+
 class Channel:
     """Serves one version of a destination's settings. `on_attempt` is called after `state` is updated."""
 
@@ -231,6 +242,8 @@ class Channel:
         self.has_attempted = False
         self.is_invalid = False
         self._pause_seconds = 0.0
+        # The messages that only some recipients have got, the oldest first. They are not stored.
+        self._owed: deque[_Owed] = deque(maxlen=_OWED_MAX)
 
     def _now(self) -> int:
         return self._clock.wall_ns() // NS_PER_SECOND
@@ -271,11 +284,25 @@ class Channel:
             failure = await send_message(destination.url, message)
             if failure is None or failure.is_partial:
                 self.state.tracker.delivered(batch, self._now())
+            if failure is not None and failure.is_partial:
+                self._owed.append(_Owed(message, failure.missed, self._now() + _RETRY_SECONDS_MAX))
             self._record(failure)
+        elif self._owed and self._owed[0].due <= self._now():
+            await self._send_owed(self._owed.popleft())
         # Only a success clears a failure, so a test replaces a failed message that has been muted since.
         elif not is_tested or (is_failing and not self.state.tracker.waiting):
             message = greeting(destination.title, destination.after_seconds)
             self._record(await send_message(destination.url, message))
+
+    async def _send_owed(self, owed: _Owed) -> None:
+        failure = await send_message(self.destination.url, owed.message, owed.recipients)
+        if failure is not None and owed.attempts < _OWED_ATTEMPTS_MAX:
+            due = self._now() + _RETRY_SECONDS_MAX
+            self._owed.appendleft(
+                _Owed(owed.message, failure.missed or owed.recipients, due, owed.attempts + 1)
+            )
+        elif failure is None and not self._owed:
+            self._record(None)
 
     def _record(self, failure: Failure | None) -> None:
         state = self.state

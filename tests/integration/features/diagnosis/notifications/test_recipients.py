@@ -23,6 +23,13 @@ pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:Deprecati
 MESSAGE = Message("failure", "Title", ["text"])
 
 
+class Later(SystemClock):
+    seconds = 0
+
+    def wall_ns(self):
+        return super().wall_ns() + self.seconds * 10**9
+
+
 @pytest.mark.parametrize(
     "form",
     [
@@ -77,7 +84,7 @@ async def test_the_result_so_far_counts_those_that_have_yet_to_answer_as_failed(
 
 
 async def test_the_other_recipients_of_a_mail_get_each_message_once_also_from_the_next_leader():
-    mailboxes = []
+    mailboxes, is_refused = [], True
 
     async def serve(reader, writer):
         writer.write(b"220 test\r\n")
@@ -85,7 +92,7 @@ async def test_the_other_recipients_of_a_mail_get_each_message_once_also_from_th
             if line.lower().startswith(b"data"):
                 writer.write(b"354 go on\r\n")
                 await reader.readuntil(b"\r\n.\r\n")
-            if b"<bob@" in line:
+            if b"<bob@" in line and is_refused:
                 writer.write(b"550 no such user\r\n")
                 continue
             if line.lower().startswith(b"rcpt"):
@@ -108,12 +115,19 @@ async def test_the_other_recipients_of_a_mail_get_each_message_once_also_from_th
         state.tracker.incidents[ProblemKey("", "node/n1")] = Incident(
             Report(Severity.PROBLEM, "node/n1", "down"), 1, confirmed=Severity.PROBLEM, unchanged_seconds=60
         )
-        state = await survey_twice(await survey_twice(state))
-    assert mailboxes == ["ada", "zoe"] * 2
-    assert state.failure == (
-        "1 of 3 recipients (b...b@own.test) missed a message: "
-        "the mail server refuses the recipient with the code 550"
-    )
+        clock = Later()
+        channel = Channel("mail", destination, state, clock, lambda: None, lambda _: False)
+        await channel.send_due_message()
+        assert (await survey_twice(decode_state(state.encode()))).failure == (
+            "1 of 3 recipients (b...b@own.test) missed a message: "
+            "the mail server refuses the recipient with the code 550"
+        )
+        assert mailboxes == ["ada", "zoe"] * 2
+        is_refused = False
+        clock.seconds = 300
+        await channel.send_due_message()
+        await channel.send_due_message()
+    assert (mailboxes[4:], state.failure) == (["bob"], "")
 
 
 def test_a_stored_failure_of_an_earlier_release_is_not_partial():
