@@ -46,7 +46,7 @@ export function editable({ apiVersion, kind, metadata, status: _status, ...rest 
 
 /**
  * Returns a manifest as the text of an update of `stored`, with the metadata that `editable` has left out.
- * @param {Manifest} manifest
+ * @param {import("yaml").Document} manifest
  * @param {ApiObject} stored
  */
 export function asUpdate(manifest, { metadata }) {

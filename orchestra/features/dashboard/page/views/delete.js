@@ -21,6 +21,8 @@ const { p, span } = tags;
 // The annotations of a volume whose data the claims of other namespaces share, and of their volumes.
 const SHARED_WITH = "orchestra.dev/shared-with";
 const LINKED_TO = "orchestra.dev/link-to";
+/** @type {Record<string, string>} What a workload consists of, where that is not just pods. */
+const PARTS = { Pod: "containers", CronJob: "Jobs and their pods" };
 const NAMED_MAX = 8;
 const WITH_COPIES = "with its snapshots and copies";
 
@@ -177,11 +179,10 @@ async function ofWorkload(object, signal) {
     ...new Set([...named("PersistentVolumeClaim", ofReplicas), ...usedBy(template.spec), ...named("Service", serving), ...named("Ingress", routing)]),
   ].filter((each) => !gone.includes(each));
   const keepsData = staying.some((each) => each.startsWith("PersistentVolumeClaim "));
-  const parts = { Pod: "containers", CronJob: "Jobs and their pods" }[/** @type {string} */ (kind)] ?? "pods";
   return {
     erased: data.erased,
     notes: [
-      `Its ${parts} go with it, and so do their logs and their files outside of volumes.`,
+      `Its ${PARTS[kind] ?? "pods"} go with it, and so do their logs and their files outside of volumes.`,
       ...data.notes,
       staying.length > 0 && `What stays: ${listed(staying)}.`,
       keepsData && "A claim that stays keeps its data.",
