@@ -196,7 +196,11 @@ class InsightLeader:
     ) -> pb.Explanation:
         """Adds the problems that concern the objects of an explanation, or those that were asked about."""
         names = [*asked, *(ObjectName.from_ref(step.ref) for step in explanation.steps)]
+        # The chain has followed the explained problems. Those of other paths and Services do not count.
+        roots = [ObjectName.from_ref(step.ref) for step in explanation.steps[:1] if step.state != pb.WELL]
         for problem in concerning(await self.publisher.problems(), names):
+            if problem.is_explained and not concerning([problem], (*asked, *roots)):
+                continue
             for each in await visible([problem], permissions, problem.namespace):
                 add_problem(explanation, each)
         return explanation
