@@ -1,5 +1,6 @@
 """Formats sentences and suggested commands for explanations."""
 
+import re
 import shlex
 from collections.abc import Iterable
 from itertools import islice
@@ -19,7 +20,9 @@ def command(verb: str, about: ObjectName, *words: str) -> str:
 def sentence(text: str) -> str:
     """Turns a status or event message into a sentence: on one line, capitalized, and with a full stop."""
     text = " ".join(text.split())
-    return f"{text[:1].upper()}{text[1:].removesuffix('.')}." if text else ""
+    begins_with_name = re.match(r"[\w*-]+[./]\w", text)
+    first = text[:1] if begins_with_name else text[:1].upper()
+    return f"{first}{text[1:].removesuffix('.')}." if text else ""
 
 
 def with_command(advice: str, command_line: str = "") -> str:
