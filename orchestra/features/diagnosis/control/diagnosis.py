@@ -16,7 +16,7 @@ from orchestra.aio.waiting import wait_until_set
 from orchestra.features.diagnosis.control.check import Check, CheckContext
 from orchestra.features.diagnosis.control.checks import MODULES
 from orchestra.features.diagnosis.control.permissions import right_to_list
-from orchestra.features.diagnosis.model.guard import CheckGuard, failed_checks
+from orchestra.features.diagnosis.model.guard import CheckGuard, failed_checks, log
 from orchestra.objects.problems.problem import Problem, ProblemKey, Right
 
 CHECKS: Final = [each for module in MODULES for each in vars(module).values() if isinstance(each, Check)]
@@ -71,6 +71,8 @@ class _Runner:
 
     def give_up_waiting(self) -> None:
         self._is_slow = True
+        if self.check.name not in self.guard.failures:
+            log.warning("a check has not finished", check=self.check.name, seconds=_WAIT_SECONDS)
         self.guard.failures[self.check.name] = f"has not finished within {_WAIT_SECONDS:g} s"
         self._on_change()
 

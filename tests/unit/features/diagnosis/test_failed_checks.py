@@ -81,6 +81,7 @@ async def test_the_overview_and_notifications_name_the_check_and_show_the_rest(b
         assert survey.may_last(ProblemKey("", "backups/failed"), earlier, steady_seconds=0)
     logged = [each for each in caplog.records if each.message == "a check has failed"]
     assert all(each.exc_info for each in logged)
+    logged += (each for each in caplog.records if each.message == "a check has not finished")
     assert len(logged) == sum(each.startswith("check/") for each in problems)
 
 
