@@ -109,7 +109,7 @@ QUOTA = [{"type": "ReplicaFailure", "status": "True", "message": "exceeded quota
     ],
 )
 def test_a_deployment(workload, pods, state, status):
-    assert health.of_workload(workload, pods)[:2] == (state, status)
+    assert health.of_workload(workload, pods, now_ns=0)[:2] == (state, status)
 
 
 def test_a_container_that_ran_out_of_memory_is_offered_twice_its_limit():
@@ -186,4 +186,4 @@ def test_a_pod_that_cannot_mount_a_volume_is_bad_after_seconds():
 )
 def test_the_job_of_a_compose_service_reads_like_a_server(status, pods, state, text):
     job = {"metadata": {"labels": {SERVICE_LABEL: "web"}}, "spec": {"completions": 2}, "status": status}
-    assert health.of_workload(decoded(batch.Job, job), pods)[:2] == (state, text)
+    assert health.of_workload(decoded(batch.Job, job), pods, now_ns=0)[:2] == (state, text)

@@ -8,6 +8,7 @@ import pytest
 
 from orchestra.base.errors import ApiError, BadRequest, Unavailable
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
+from orchestra.features.diagnosis.control.history.storage import ClusterHistory
 from orchestra.features.diagnosis.control.overview import overview
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
@@ -40,14 +41,17 @@ class Seen:
 
     @property
     def state(self):
-        return self.whole, self.shown("nodes"), self.shown("applications")
+        whole = copy_of(self.whole)
+        # Each publisher has seen a problem for the first time at another moment.
+        for problem in whole.summary.problems:
+            problem.ClearField("since")
+        return whole, self.shown("nodes"), self.shown("applications")
 
 
 @asynccontextmanager
 async def board_of(hub, objects):
-    board = OverviewPublisher(
-        InsightSources(hub, PodSelectorIndex(hub.informers.of(POD)), lambda: None), MastersInfo("m1"), objects
-    )
+    sources = InsightSources(hub, PodSelectorIndex(hub.informers.of(POD)), lambda: None)
+    board = OverviewPublisher(sources, MastersInfo("m1"), objects, ClusterHistory(0))
     task = asyncio.create_task(board.run())
     yield board
     task.cancel()
@@ -194,19 +198,23 @@ async def test_the_network_is_blamed_only_for_a_node_that_is_connected():
 
 
 @pytest.mark.parametrize("count", [2, 210])
-async def test_the_doctors_findings_follow_few_machines_and_many(count):
+async def test_the_problems_follow_few_machines_and_many(count):
     async with running() as cluster:
         hub, objects = await cluster.leader(), cluster.objects
         for number in range(count):
-            await objects.create(samples.node(f"n{number}"))
+            node = await objects.create(samples.node(f"n{number}"))
+            ready = copy_of(node)
+            del ready.status.conditions[:]
+            ready.status.conditions.add(type="Ready", status="True")
+            await objects.update(ready, subresource="status")
         async with board_of(hub, objects) as board, following(board) as seen:
             for is_cordoned in (True, False):
                 node = copy_of(await objects.get(NODE, "", "n1"))
                 node.spec.unschedulable = is_cordoned
                 await objects.update(node)
                 await asyncio.sleep(5)
-                said = [problem.text for problem in seen.whole.summary.problems]
-                assert ("Node n1 is cordoned." in said) == is_cordoned
+                said = [(problem.subject.name, problem.text) for problem in seen.whole.summary.problems]
+                assert (("n1", "It is cordoned.") in said) == is_cordoned
 
 
 async def test_the_index_is_dropped_without_viewers_and_a_stream_ends_with_the_term():

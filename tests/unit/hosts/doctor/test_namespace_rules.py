@@ -38,6 +38,7 @@ def test_the_remedy_fits_the_cause(rules: NamespaceRules, remedy: str) -> None:
     )
     (warning,) = limitation_warnings([node])
     assert warning.startswith(f"containers with an image will not start, because {denial}.")
-    (problem,) = node_problems([node])
-    assert problem.cause == f"containers with an image do not start on n1: {denial.cause}"
+    (problem,) = node_problems([node], absent=())
+    assert problem.subject.name == "n1"
+    assert problem.cause == f"containers with an image do not start: {denial.cause}"
     assert (problem.remedy, problem.is_quiet) == (denial.remedy, False)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from orchestra.base.errors import OrchestraError
 from orchestra.control.agents.nodes.registration import update_report
-from orchestra.features.diagnosis.model import cluster
+from orchestra.features.diagnosis.model.nodes import node_problems
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
     ProbePath,
@@ -160,26 +160,34 @@ def test_ports_that_a_firewall_rule_closes_are_shown_with_a_remedy() -> None:
     node = core.Node(metadata={"name": "n"}, status={"conditions": [{"type": "Ready", "status": "True"}]})
     closed = core.NodeCondition(type="PortsClosed", status="True", message="port 443/tcp is closed")
     update_report(node, agent_v1_pb2.NodeReport(conditions=[closed]))
-    (problem,) = cluster.node_problems([node])
+    (problem,) = node_problems([node], absent=())
     assert closed.message in problem.cause
     assert "-j ACCEPT" in problem.remedy
     assert not problem.is_quiet
     update_report(node, agent_v1_pb2.NodeReport())
-    assert not list(cluster.node_problems([node]))
+    assert not list(node_problems([node], absent=()))
 
 
-def test_nodes_with_one_fault_share_a_problem() -> None:
+def test_nodes_with_one_warning_share_a_problem() -> None:
     nodes = [core.Node(metadata={"name": f"n{at}"}) for at in range(9)]
     for node in nodes[1:]:
         node.status.nodeInfo.machineID = "same"
         node.status.conditions.add(type="Ready", status="True")
-        node.status.conditions.add(type="DiskPressure", status="True")
-    assert [(each.cause, each.is_fatal) for each in cluster.node_problems(nodes)] == [
-        ("node n0 is not ready", False),
-        ("disk space is short on n1, n2, n3, n4 and 4 more", False),
+        node.status.conditions.add(type="LimitsEnforced", status="False")
+    assert [(each.subject.name, each.cause, each.is_fatal) for each in node_problems(nodes, absent=())] == [
+        ("n0", "it is not ready", False),
+        ("n1", "limits do not hold. The same holds for n2, n3, n4, n5 and 3 more", False),
     ]
     nodes[1].status.nodeInfo.bootID = "another"
-    assert "one machine id" in list(cluster.node_problems(nodes))[-1].cause
+    assert "has its machine id" in list(node_problems(nodes, absent=()))[-1].cause
+
+
+def test_each_node_that_lacks_disk_space_has_its_own_problem() -> None:
+    conditions = [{"type": each, "status": "True"} for each in ("Ready", "DiskPressure")]
+    nodes = [core.Node(metadata={"name": name}, status={"conditions": conditions}) for name in "ab"]
+    assert [(each.id, each.cause, each.is_fatal) for each in node_problems(nodes, absent=())] == [
+        (f"node/{name}/disk", "disk space is short (DiskPressure)", False) for name in "ab"
+    ]
 
 
 @pytest.mark.parametrize(

@@ -57,8 +57,8 @@ async def test_it_is_reported_and_not_evicted_until_it_is_undeleted(world: World
     name = await held_claim(world)
     caches = VolumeCaches(world.informers)
     assert not caches.erasure_problems(deleted_before_ns=1)
-    ((_, finding),) = caches.erasure_problems(world.clock.wall_ns() + 1)
-    assert REMEDY in finding.remedy
+    (problem,) = caches.erasure_problems(world.clock.wall_ns() + 1)
+    assert REMEDY in problem.remedy
     for key in (DB, CLAIM):
         chain = CauseChain(world.objects, world.informers, CallerPermissions(), no_advice)
         assert REMEDY in str(await chain.explain(await world.objects.get(*key)))

@@ -335,6 +335,6 @@ async def test_a_pending_replica_does_not_need_the_folder_of_a_deleted_node(worl
     for replicas, is_missing in ((1, True), (2, False)):
         await world.objects.create(deployment_of(replicas))
         await asyncio.sleep(15)
-        assert bool(FolderCaches(world.informers).missing_data_problems()) == is_missing
+        assert any(FolderCaches(world.informers).missing_data_problems()) == is_missing
         await world.objects.delete(DEPLOYMENT, "default", "db")
         await asyncio.sleep(15)

@@ -4,7 +4,8 @@ import pytest
 
 from orchestra.features.diagnosis.control.notifications.apprise_process import load_service
 from orchestra.features.diagnosis.control.notifications.messages import fit, without_secrets
-from orchestra.objects.problems.problem import id_from_text
+from orchestra.features.diagnosis.model.notifications import former_id
+from orchestra.objects.problems.problem import Problem, Severity
 
 # Apprise imports this module on the Pythons that still have it.
 pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")
@@ -40,7 +41,10 @@ def test_an_entry_that_is_too_long_by_itself_is_cut():
     assert fit(["one two three " * 100, "b" * 100], 50) == "one two three\n\n... and 1 more: orchestra status"
 
 
-def test_an_id_does_not_change_with_ages_or_causes():
+def test_a_former_id_does_not_change_with_ages_or_causes():
+    def id_from_text(cause):
+        return former_id(Problem("persistentvolumeclaim/db/copies", Severity.PROBLEM, cause, ""))
+
     assert id_from_text("Claim a/db-0 is 3h old: x.") == id_from_text("Claim a/db-0 is 2d1h old (y).")
     assert id_from_text("Claim a/db-0 is old.") != id_from_text("Claim a/db-1 is old.")
 

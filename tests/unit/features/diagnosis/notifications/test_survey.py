@@ -80,12 +80,14 @@ async def test_a_dead_node_stands_for_its_applications_and_ends_none_of_its_prob
         survey = await survey_of(cluster)
         assert list(survey.reports) == [("", "node/n1")], [each.text for each in survey.reports.values()]
         assert "pod/web in default" in survey.reports["", "node/n1"].text
-        assert survey.may_last(
-            ProblemKey("", "node/n1/disk"), Incident(Report(Severity.WARNING, "", ""), 0), 600
-        )
+        earlier = Report(Severity.WARNING, "", "", ObjectName("", "n1", NODE.kind))
+        assert survey.may_last(ProblemKey("", "node/n1/disk"), Incident(earlier, 0), 600)
 
 
 async def test_a_cron_job_recovers_by_a_success_and_not_by_the_deletion_of_its_failed_job():
+    def run_without_success(cron_job):
+        cron_job.status.lastScheduleTime.seconds = int(time.time())
+
     def succeed(cron_job):
         cron_job.status.lastSuccessfulTime.seconds = int(time.time())
 
@@ -101,6 +103,7 @@ async def test_a_cron_job_recovers_by_a_success_and_not_by_the_deletion_of_its_f
             ProblemKey("default", "cronjob/c"),
             Incident(report, int(time.time()), confirmed=Severity.PROBLEM),
         )
+        await cluster.objects.mutate(CRON_JOB, "default", "c", run_without_success, subresource="status")
         assert (await survey_of(cluster)).may_last(*known, steady_seconds=600)
         await cluster.objects.mutate(CRON_JOB, "default", "c", succeed, subresource="status")
         assert not (await survey_of(cluster)).may_last(*known, steady_seconds=600)

@@ -392,7 +392,8 @@ async def test_a_caller_learns_only_what_it_may_list():
 
         CALLER.set(Restricted("default", "pods"))
         hidden = "It has a fault. To see the cause, you need the right to list pods in the namespace default."
-        assert await cluster.problems("default") == {"web": f"BAD {hidden} "}
+        remedy = "To see more, you need the right to list pods in the namespace default."
+        assert await cluster.problems("default") == {"web": f"BAD It has a fault. {remedy}"}
         _, last = (await cluster.term.why_url("web.org")).steps
         assert (last.text, list(last.advice)) == (f"web.org leads to it. {hidden}", [])
 
@@ -504,15 +505,18 @@ async def test_an_application_is_red_while_its_service_cannot_answer():
             request = pb.OverviewRequest(namespace="default", applications={"limit": 9})
             (update,) = [it async for it in cluster.term.overview(request)]
             assert not update.summary.bad_routes
-            subjects = [each.subject.name for each in update.summary.problems if each.subject.namespace]
+            subjects = {
+                it.subject.name: it.is_quiet for it in update.summary.problems if it.subject.namespace
+            }
             return [card.ref.name for card in update.cards if card.state != pb.WELL], subjects
 
-        assert await seen() == (["web"], ["front"])
+        # The application's own problem only repeats that of its Service.
+        assert await seen() == (["web"], {"web": True, "front": False})
         token = CALLER.set(Restricted("default", "services"))
-        assert await seen() == (["web"], ["web"])
+        assert await seen() == (["web"], {"web": True})
         CALLER.reset(token)
         await cluster.objects.delete(SERVICE, "default", "front")
-        assert await seen() == ([], [])
+        assert await seen() == ([], {})
 
 
 async def test_a_wrong_selector_names_the_workload_that_was_meant():
