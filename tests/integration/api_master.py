@@ -44,6 +44,8 @@ class Master:
     server: GrpcApi
     port: int
     client: Client
+    hub: AgentHub
+    services: FeatureServices
 
     @property
     def address(self) -> str:
@@ -86,7 +88,7 @@ async def serving(
     tasks.append(asyncio.create_task(services.drains.lead(drainer)))
     try:
         async with Client(f"127.0.0.1:{port}", deadline_seconds=DEADLINE_SECONDS) as client:
-            yield Master(store, objects, informers, liveness, recorder, server, port, client)
+            yield Master(store, objects, informers, liveness, recorder, server, port, client, hub, services)
     finally:
         await server.stop(0)
         for task in tasks:

@@ -58,7 +58,7 @@ async def relayed_node(cluster: LocalCluster) -> None:
         await until(lambda: said(one, "logs", "far"), lambda text: text == "hello\n")
         assert await said(one, "exec", "far", "--", "echo", "inside") == "inside\n"
         await until(client.pod_usage, lambda answer: answer.pods)
-        assert f"node n1 does not reach master m{list(cluster.servers.values()).index(leader) + 1}" in (
+        assert f"Node n1 does not reach master m{list(cluster.servers.values()).index(leader) + 1}" in (
             await said(one, "doctor")
         )
 

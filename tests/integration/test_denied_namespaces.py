@@ -81,8 +81,8 @@ def test_nothing_runs_on_the_users_files_unasked_and_pods_start_once_the_machine
             wait_for("temporary", "Succeeded")
             assert user.type("logs harmless").count("ran\n") == 1
             assert "VolumeNotMounted" in user.type("describe pod harmless")
-            for command in ("why pod/image", "doctor", "describe node n1"):
-                assert REMEDY in user.type(command)
+            for command, code in (("why pod/image", 3), ("doctor", 1), ("describe node n1", 0)):
+                assert REMEDY in user.type(command, code=code)
             assert REMEDY in user.type("image pull tools:1 --node=n1", code=1)
             user.type("delete pod short-name")
 

@@ -1,5 +1,7 @@
 """Two nodes on a network that drops what it likes."""
 
+import subprocess
+
 import pytest
 
 from tests.conformance.netexec import dial, pods_in
@@ -67,7 +69,9 @@ def test_nodes_follow_a_network_that_changes(tmp_path, version):
         switch_drops(hosts, CLOUD + NO_TUNNEL)
         until(lambda: hosts.log_of("a"), lambda found: "UDP port 4789" in found)
         hosts.until_reasons("PodAddressesDropped", "PodAddressesDropped")
-        assert "open UDP port 4789" in hosts.orchestra("m", "doctor")
+        with pytest.raises(subprocess.CalledProcessError) as doctor:
+            hosts.orchestra("m", "doctor")
+        assert "Open UDP port 4789" in doctor.value.output
         assert "PodAddressesDropped" in hosts.orchestra("m", "events", "--types=Warning")
         switch_drops(hosts, NO_TUNNEL)
         works()

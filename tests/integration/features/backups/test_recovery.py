@@ -222,7 +222,7 @@ async def test_a_folder_with_a_second_disk_is_restored_with_all_of_its_applicati
         (media.path / "files" / HALF_RESTORED).mkdir()
         await media.type("delete pod db-0 -n media")
         await until(site.client.summary, lambda summary: "HalfRestored" in str(summary.problems))
-        assert "repeat that restore" in (await media.type("why statefulset/db -n media")).out
+        assert "repeat that restore" in (await media.type("why statefulset/db -n media", code=3)).out
         assert "mix of old and new" in (await media.type("backup restore media ext/a", code=1)).err
         (lock,) = site.cluster.data_dir.glob("*/restore-downloads.lock")
         sources = [

@@ -123,7 +123,7 @@ async def test_without_its_password_a_master_saves_the_store_and_says_what_is_mi
         (warning,) = await told(master, "BackupsNotPruned")
         assert "lacks the cluster's keys" in warning
         await told(master, "BackupNeedsKeys")
-        assert "the newest backup lacks the cluster's keys" in (await master.run("doctor"))[1]
+        assert "The newest backup lacks the cluster's keys" in (await master.run("doctor"))[1]
     code, _, err = await typed(f"snapshot status {folder.text}")
     assert (code, "lacks the cluster's keys" in err) == (0, True)
 

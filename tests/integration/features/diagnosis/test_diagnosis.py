@@ -83,10 +83,10 @@ async def test_from_a_host_to_the_sockets_and_the_last_lines(tmp_path):
 
         crash = "exit code 7", "| no database"
         await said("why shop.test", "ingress/shop", "service/shop", *crash, "exit 3")
-        # A pod's name wins over a host's, and a pod's exit code is still about its node.
-        assert "SCORE" not in await said("why crash.test", "pod/crash.test runs on", *crash, "exit 0")
+        # A pod's name wins over a host's.
+        assert "SCORE" not in await said("why crash.test", "pod/crash.test runs on", *crash, "exit 3")
         await said("why ingress/shop -o json", '"no database"', '"state": "BAD"')
-        await said("doctor", "pod default/crash.test: ", *crash)
+        await said("doctor", "pod/crash.test in default: ", *crash, "exit 1")
 
         await said("create namespace other", "exit 0")
         await said("create deployment blog -n other --image= -- sleep 1000", "exit 0")

@@ -16,6 +16,7 @@ from orchestra_agent.daemon.reset import plan_reset
 from orchestra_agent.server.monitoring.volume_usage import _provisioned_stats
 from tests.conformance.claims import claim, storage_class
 from tests.conformance.place import message
+from tests.integration.features.diagnosis.leading import diagnosing
 from tests.integration.shell import Shell
 from tests.mirrored_volumes import RESYNCING, mirrored_volume, mount_claim, set_state, supporting_node
 from tests.unit.control.controllers.cluster import replica_set
@@ -41,7 +42,8 @@ async def change(shell: Shell, why_degraded: str = "", primary: str = "a") -> in
 
 
 async def problems(shell: Shell) -> str:
-    findings = json.loads((await shell("doctor -o json"))[1])["findings"]
+    async with diagnosing(shell.master):
+        findings = json.loads((await shell("doctor -o json"))[1])["findings"]
     return "\n".join(each["problem"] for each in findings if each["scope"] == "cluster")
 
 
@@ -60,7 +62,7 @@ async def test_the_listing_the_doctor_and_the_metrics_say_whether_a_volume_is_re
     listed = await shell.good("volume ls")
     assert "b (behind)" in listed
     assert listed.endswith(f", not redundant: {RESYNCING}\n")
-    assert f"claim default/data is not redundant: {RESYNCING}" in await problems(shell)
+    assert f"Claim default/data is not redundant: {RESYNCING}" in await problems(shell)
 
     text = await scrape(shell, await change(shell))
     assert f"orchestra_volume_redundant{{{labels}}} 1.0\n" in text

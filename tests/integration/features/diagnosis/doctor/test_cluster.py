@@ -6,12 +6,14 @@ import pytest
 
 from orchestra import __version__
 from orchestra.objects.kinds import NODE
+from tests.integration.features.diagnosis.leading import diagnosing
 from tests.integration.shell import Shell
 from tests.webhook_servers import configuration, hook
 
 
 async def problems(shell: Shell) -> dict[str, bool]:
-    _, out, err = await shell("doctor -o json")
+    async with diagnosing(shell.master):
+        _, out, err = await shell("doctor -o json")
     assert not err
     found = json.loads(out)["findings"]
     assert not [each for each in found if each["problem"].endswith("the master's")]
@@ -20,14 +22,14 @@ async def problems(shell: Shell) -> dict[str, bool]:
 
 @pytest.mark.parametrize("version", ["v0.0.1", "v1.34.3+orchestra.0.0.1"])
 async def test_faults_of_a_cluster(shell: Shell, version: str) -> None:
-    assert (await problems(shell))["the cluster has no node, so no pod runs"] is True
+    assert (await problems(shell))["The cluster has no node, so no pod runs."] is True
     node = NODE.message()
     node.metadata.name, node.spec.unschedulable, node.status.nodeInfo.kubeletVersion = "n1", True, version
     await shell.master.client.create(node)
     found = await problems(shell)
-    assert (found["node n1 is not ready"], found["node n1 is cordoned"]) == (True, False)
+    assert (found["node/n1: It is not ready."], found["node/n1: It is cordoned."]) == (True, False)
     assert any(
-        each.startswith(f"versions differ: 0.0.1 on node n1; {__version__} on master") for each in found
+        each.startswith(f"Versions differ: 0.0.1 on node n1; {__version__} on master") for each in found
     )
 
 
@@ -52,6 +54,6 @@ async def test_a_dead_webhook_is_found_and_its_remedy_helps(shell: Shell) -> Non
     assert (await shell("create configmap a"))[0] == 0
 
 
-async def test_backups_are_skipped_while_no_leader_answers(shell: Shell) -> None:
+async def test_the_leaders_checks_are_skipped_while_no_leader_answers(shell: Shell) -> None:
     report = json.loads((await shell("doctor -o json"))[1])
-    assert any(each.startswith("the backups (") for each in report["skipped"])
+    assert any(each.startswith("the leader's diagnosis (") for each in report["skipped"]), report
