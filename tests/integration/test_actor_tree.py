@@ -187,7 +187,7 @@ async def test_an_actor_that_keeps_crashing_on_any_master_is_a_problem(masters):
     assert code == 1
     assert "Audit keeps crashing on master m1: CancelledError" in out
     assert "Audit keeps crashing on master m2: CancelledError" in out
-    assert "`orchestra actors master/m2`" in out
+    assert f"`orchestra actors master/m2 --server={follower.address}`" in out
     rows = [line.split() for line in (await leader.good("actors master/m2")).splitlines()]
     assert rows[:2] == [["ACTOR", "STATE", "MAILBOX", "RESTARTS", "LAST", "ERROR"], ["master/m2"]]
     assert ["audit", "Crashing", "0", "3", "CancelledError:"] in rows

@@ -208,7 +208,7 @@ async def test_single_pods_and_daemons(master):
     await follow_advice(master, "pod/gated", 1, "Remove the scheduling gates")
 
     await master.good(f"apply -f {written(master, bare('foreign', pod_spec(schedulerName='other')))}")
-    assert 'The pod waits for the scheduler "other".' in await why(master, "foreign", 1)
+    assert 'The pod waits for the scheduler "other".' in await why(master, "foreign", 3)
 
     await master.good(f"apply -f {written(master, bare('big', pod_spec('1100Mi')))}")
     await stuck(master, "big")

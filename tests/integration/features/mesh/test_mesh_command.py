@@ -39,7 +39,7 @@ async def test_the_commands_show_and_change_the_mesh(tmp_path):
             (finding,) = json.loads(out)["findings"]
             assert (code, finding["reason"]) == (1, "PathDown")
             code, out, _ = await master.run("doctor")
-            assert "FATAL No path between pi2 and vm: no handshake <b>yet</b> [2J." in rows(out), out
+            assert "FATAL node/pi2: No path between pi2 and vm: no handshake <b>yet</b> [2J." in rows(out)
             assert "Remedy: Allow packets from pi2 to UDP port 7072 at 203.0.113.5 (vm)" in out
             assert "desk vm through NAT 9.0 ms 203.0.113.5:7072 yes" in rows(out)
 

@@ -54,6 +54,8 @@ async def test_a_dead_webhook_is_found_and_its_remedy_helps(shell: Shell) -> Non
     assert (await shell("create configmap a"))[0] == 0
 
 
-async def test_the_leaders_checks_are_skipped_while_no_leader_answers(shell: Shell) -> None:
-    report = json.loads((await shell("doctor -o json"))[1])
-    assert any(each.startswith("the leader's diagnosis (") for each in report["skipped"]), report
+async def test_the_leaders_checks_fail_while_no_leader_answers(shell: Shell) -> None:
+    code, out, _ = await shell("doctor -o json")
+    found = {each["id"] for each in json.loads(out)["findings"]}
+    assert code == 1
+    assert found >= {"check/the-leader-s-diagnosis", "check/the-backups-setting"}

@@ -8,8 +8,6 @@ from orchestra.apiserver.verbs.evicting import EvictionCause
 from orchestra.base.errors import TooManyRequests
 from orchestra.control.controllers.framework.writes import record_disruption
 from orchestra.control.controllers.storage.plans.missing_data import absent_claim_advice
-from orchestra.features.diagnosis.control.explanations.chain import CauseChain
-from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
@@ -20,7 +18,7 @@ from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
 from orchestra.pb import core, meta, storage
 from tests.unit.control.controllers.cluster import World
 from tests.unit.control.controllers.storage.test_missing_data import CLAIM, claim_of_size, provided_claim
-from tests.unit.features.diagnosis.test_csi_explanations import no_advice
+from tests.unit.features.diagnosis.route_checks.test_route_checks import running as diagnosed_cluster
 from tests.unit.features.maintenance.test_drains import preview
 from tests.unit.features.volume_copies.test_volume_copies import Site, running, site
 
@@ -30,13 +28,17 @@ DB = POD, "default", "db"
 REMEDY = "orchestra volume undelete"
 
 
-async def held_claim(world: World) -> str:
-    """Deletes a claim that the pod db uses, and returns the name of its volume."""
-    name = await provided_claim(world)
+def pod_with_claim() -> core.Pod:
     spec = {"nodeName": "n1", "containers": [{"name": "c", "command": ["true"]}]}
     pod = core.Pod(metadata={"namespace": "default", "name": "db"}, spec=spec)
     pod.spec.volumes.add(name="data").volumeSource.persistentVolumeClaim.claimName = "data"
-    await world.objects.create(pod)
+    return pod
+
+
+async def held_claim(world: World) -> str:
+    """Deletes a claim that the pod db uses, and returns the name of its volume."""
+    name = await provided_claim(world)
+    await world.objects.create(pod_with_claim())
     await world.settle()
     await world.objects.delete(*CLAIM)
     await world.settle()
@@ -53,15 +55,28 @@ async def assert_next_claim_gets(world: World, name: str) -> None:
     await world.until(*CLAIM, lambda claim: claim.spec.volumeName == name)
 
 
+async def test_why_gives_the_remedy_for_the_claim_and_for_its_pod() -> None:
+    def provide(volume: storage.PersistentVolume) -> None:
+        volume.metadata.annotations[volumes.PROVIDED] = "1Gi"
+
+    async with diagnosed_cluster() as cluster:
+        await cluster.leader.create(claim_of_size("1Gi"))
+        await asyncio.sleep(5)
+        (volume,) = (await cluster.objects.list(PERSISTENT_VOLUME)).items
+        await cluster.objects.mutate(PERSISTENT_VOLUME, "", volume.metadata.name, provide)
+        await cluster.leader.create(pod_with_claim())
+        await cluster.objects.delete(*CLAIM)
+        await asyncio.sleep(10)
+        for kind, _, name in (DB, CLAIM):
+            assert REMEDY in str(await cluster.why(kind.kind, name))
+
+
 async def test_it_is_reported_and_not_evicted_until_it_is_undeleted(world: World) -> None:
     name = await held_claim(world)
     caches = VolumeCaches(world.informers)
     assert not caches.erasure_problems(deleted_before_ns=1)
     (problem,) = caches.erasure_problems(world.clock.wall_ns() + 1)
     assert REMEDY in problem.remedy
-    for key in (DB, CLAIM):
-        chain = CauseChain(world.objects, world.informers, CallerPermissions(), no_advice)
-        assert REMEDY in str(await chain.explain(await world.objects.get(*key)))
     with pytest.raises(TooManyRequests, match=REMEDY):
         await world.objects.evict("default", "db")
     await world.objects.mutate(*CLAIM, lambda it: it.metadata.annotations.update({UNDELETE: it.metadata.uid}))

@@ -505,18 +505,15 @@ async def test_an_application_is_red_while_its_service_cannot_answer():
             request = pb.OverviewRequest(namespace="default", applications={"limit": 9})
             (update,) = [it async for it in cluster.term.overview(request)]
             assert not update.summary.bad_routes
-            subjects = {
-                it.subject.name: it.is_quiet for it in update.summary.problems if it.subject.namespace
-            }
+            subjects = [each.subject.name for each in update.summary.problems if each.subject.namespace]
             return [card.ref.name for card in update.cards if card.state != pb.WELL], subjects
 
-        # The application's own problem only repeats that of its Service.
-        assert await seen() == (["web"], {"web": True, "front": False})
+        assert await seen() == (["web"], ["front"])
         token = CALLER.set(Restricted("default", "services"))
-        assert await seen() == (["web"], {"web": True})
+        assert await seen() == (["web"], ["web"])
         CALLER.reset(token)
         await cluster.objects.delete(SERVICE, "default", "front")
-        assert await seen() == ([], {})
+        assert await seen() == ([], [])
 
 
 async def test_a_wrong_selector_names_the_workload_that_was_meant():
