@@ -1,6 +1,7 @@
 """The checks of applications: what is wrong now, and what has recently gone wrong."""
 
 from collections.abc import AsyncIterator, Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
@@ -64,8 +65,16 @@ async def present(cluster: CheckContext) -> AsyncIterator[Problem]:
     dead = {node.metadata.name: unready_since(node) for node in nodes if not is_ready(node)}
     largest = largest_allocatable(nodes)
     for name, entry in bad:
-        if entry.health is not None:
+        if entry.health is not None and not entry.is_only_unreachable:
             yield _problem_of(cluster, name, entry, entry.health.status, dead, largest)
+
+
+def unreachable_problems(cluster: CheckContext) -> Iterator[Problem]:
+    """The check of routes reports these, so that they begin and end together with their causes."""
+    for name, entry in cluster.index.applications.bad():
+        if entry.health is not None and entry.is_only_unreachable:
+            problem = _problem_of(cluster, name, entry, entry.health.status, dead={}, largest={})
+            yield replace(problem, needs=(*problem.needs, right_to_list(kinds.POD, name.namespace)))
 
 
 def _problem_of(

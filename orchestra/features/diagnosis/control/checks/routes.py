@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from orchestra.features.diagnosis.control.check import CheckContext, check
+from orchestra.features.diagnosis.control.checks.applications import unreachable_problems
 from orchestra.features.diagnosis.control.formatting import command, with_command
 from orchestra.features.diagnosis.control.permissions import ROUTE_RESOURCES
 from orchestra.features.diagnosis.control.route_checks.entry_points import EntryPoint, EntryPointChecks
@@ -54,6 +55,8 @@ async def routes(cluster: CheckContext) -> AsyncIterator[Problem]:
         if (name.namespace, name.name) not in reported_services:
             await add(name, _own_problem(service, services))
     cluster.index.set_unreachable(frozenset(name for each in found for name in each.affects))
+    await cluster.index.refresh()
+    found += unreachable_problems(cluster)
     for problem in sorted(found, key=lambda each: each.subject or ()):
         yield problem
 
