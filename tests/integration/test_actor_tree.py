@@ -183,7 +183,8 @@ async def test_an_actor_that_keeps_crashing_on_any_master_is_a_problem(masters):
     for count in range(1, supervisor.CRASH_LOOP_COUNT + 1):
         await crash_all("audit")
         await until(restarts, lambda restarts, count=count: restarts == [count, count])
-    code, out, _ = await follower.run("status")
+    # The leader waits only briefly for another master's actors, and then asks again later.
+    code, out, _ = await until(lambda: follower.run("status"), lambda ran: "on master m2" in ran[1])
     assert code == 1
     assert "Audit keeps crashing on master m1: CancelledError" in out
     assert "Audit keeps crashing on master m2: CancelledError" in out

@@ -1,5 +1,6 @@
 """A cluster that starts on the data of 0.6.0 keeps serving what it served, until its owner closes that."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -79,7 +80,7 @@ def test_what_was_open_stays_open_until_the_owner_closes_it(tmp_path: Path) -> N
         assert "early.home.arpa" in warning
         assert "port 8001 (service/files-ports in home)" in warning
         assert "early.example.org" not in warning
-        assert "`orchestra exposure close-inherited`" in warning
+        assert re.search(r"`orchestra exposure close-inherited( --server=\S+)?`", warning)
 
         scene.cli("exposure", "close-inherited")
         survey = agreed_survey(scene)

@@ -164,7 +164,8 @@ async def test_a_restored_cluster_pauses_its_backups_until_they_are_resumed(fold
         for command in ("backup status", "status", "doctor", "backup now"):
             output = "".join((await master.run(command))[1:])
             assert "are paused, because this cluster was restored" in output, command
-            assert "`orchestra backup enable` resumes them" in output
+            flags = f" --server={master.address}" if command in ("status", "doctor") else ""
+            assert f"`orchestra backup enable{flags}` resumes them" in output, command
         assert len(await listed(folder)) == 1
         assert "No backups of such data" in await said(master, "backup list")
         await said(master, "backup enable")

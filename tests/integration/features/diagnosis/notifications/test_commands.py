@@ -45,9 +45,7 @@ async def test_destinations_mutes_and_the_heartbeat():
         assert "invalid: the URL's host is unclear" in await run("notify list")
         await run("notify remove stored")
         assert receiver.paths == []
-        assert (
-            await run("notify mute the-cluster-has-no-node*") == "the-cluster-has-no-node* is muted for 60m\n"
-        )
+        assert await run("notify mute node/no-*") == "node/no-* is muted for 60m\n"
 
         hung = asyncio.create_task(run(f"notify add json://{receiver.address}/hang?rto=600 --name=hung"))
         await until(lambda: "/hang" in receiver.paths)
