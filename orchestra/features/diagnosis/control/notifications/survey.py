@@ -92,9 +92,11 @@ class Survey:
             cause += f" This affects {abbreviate_names(effects)}."
         text = f"{cause}\n{without_secrets(sentence(problem.remedy), secrets)}"
         name = _name_of(problem) if subject else headline(cause)
+        # The recovery of a node's disk must not read as if the node had been down.
+        is_aspect = subject is not None and subject.kind == kinds.NODE.kind and problem.id != name
         return Report(
             min(problem.severity, Severity.PROBLEM),
-            name,
+            f"{name}: {headline(cause)}" if is_aspect else name,
             f"{name}: {text}" if subject else text,
             subject,
             since=problem.since,
