@@ -79,6 +79,9 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
     # Many pods have the same status, so let their results share one string.
     status = sys.intern(status)
     phase = pod.status.phase
+    if phase == "Failed" and pod.metadata.HasField("deletionTimestamp"):
+        # A program that its deletion has stopped often ends with the code of that signal.
+        return Health(LEAVING, status)
     if phase in ("Succeeded", "Failed"):
         return Health(IDLE if phase == "Succeeded" else FAILED, status)
     if pod.metadata.HasField("deletionTimestamp"):

@@ -292,7 +292,7 @@ WAVES = {
             [Remedy("delete apiservice")], is_warning=True,
         ),
     ],
-    "the cluster": [
+    "nodes": [
         Fault(
             "full-disk",
             [storage_class("full"), claim(storageClassName="full"),
@@ -302,13 +302,18 @@ WAVES = {
         ),
         Fault("webhook", [WEBHOOK], "validatingwebhookconfiguration/app/*", "default/hooks does not exist", [Remedy("patch")]),
         Fault(
+            "node", [lambda site: site.cluster.kill_machine(site.cluster.agents["n3"])], "node/n3", "is not ready",
+            [lambda site: site.cluster.restart(site.cluster.agents["n3"])],
+        ),
+    ],
+    "masters": [
+        Fault(
             "backups", ["backup now", block_backups, "!backup now"], "backups/missed", "Not a directory",
             [unblock_backups, Remedy("backup now")], "",
         ),
-        Fault("master", [kill_follower], "master/m?", "does not answer", [lambda site: site.cluster.restart(site.dead_master)], ""),
         Fault(
-            "node", [lambda site: site.cluster.kill_machine(site.cluster.agents["n3"])], "node/n3", "is not ready",
-            [lambda site: site.cluster.restart(site.cluster.agents["n3"])],
+            "master", [kill_follower], "master/m?", "does not answer",
+            [lambda site: site.cluster.restart(site.dead_master)], "",
         ),
     ],
 }  # fmt: skip

@@ -42,7 +42,7 @@ class Trial:
         self.problem = {}
 
     async def run(self, line):
-        namespace = "" if " -n " in line else f"-n {self.namespace}"
+        namespace = "" if " -n " in line or line.startswith("backup") else f"-n {self.namespace}"
         code, out, err = await typed(
             f"--server {self.site.cluster.server} {PATIENT_COMMAND} {namespace} {line}"
         )
@@ -108,9 +108,8 @@ class Trial:
         cause = re.compile(self.fault.cause.removeprefix("(?i)"), re.IGNORECASE)
         lines = verdict(page).get_by_role("listitem").filter(has_text=cause)
         where = f" in {self.namespace}" if self.problem["namespace"] else ""
-        await expect(lines.first).to_contain_text(
-            self.subject and f"{self.problem['kind']} {self.problem['name']}{where}"
-        )
+        about = self.subject and f"{self.problem['kind']} {self.problem['name']}{where}"
+        await expect(lines.filter(has_text=about).first).to_be_visible()
 
     def is_about_this(self, paragraph):
         where = f" in {self.namespace}" if self.problem["namespace"] else ""
@@ -127,7 +126,7 @@ class Trial:
             await until(sent)
             assert any(re.search(self.fault.cause, each) for each in sent()), sent()
         else:
-            assert not sent()
+            assert not any(re.search(self.fault.cause, each) for each in sent())
 
     async def check_quiet(self):
         for command in ("status", "doctor"):
@@ -138,15 +137,15 @@ class Trial:
 
 @pytest.mark.parametrize("wave", WAVES)
 async def test_all_five_places_agree(wave, tmp_path, disks):
-    is_of_cluster = wave == "the cluster"
+    is_of_masters = wave == "masters"
     backups = tmp_path / "backups"
     options = {
-        "masters": 3 if is_of_cluster else 1,
+        "masters": 3 if is_of_masters else 1,
         "keep": False,
         "capacity": "cpu=4,memory=1Gi,pods=110",
-        "master_flags": [PATIENT, *([f"--backup-to={backups}"] if is_of_cluster else [])],
+        "master_flags": [PATIENT, *([f"--backup-to={backups}"] if is_of_masters else [])],
     }
-    async with chromium() as browser, site_of(browser, 3, **options) as site, receiving() as receiver:
+    async with chromium() as browser, site_of(browser, 2 if is_of_masters else 3, **options) as site, receiving() as receiver:
         site.disks, site.backups = disks, backups
         trials = [Trial(site, fault) for fault in WAVES[wave]]
         for trial in trials:

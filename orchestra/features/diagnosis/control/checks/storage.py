@@ -83,7 +83,7 @@ def _has_disk_pressure(cluster: CheckContext, name: str) -> bool:
 @check("the nodes' disks", rest_seconds=2)
 async def disk_space(cluster: CheckContext) -> AsyncIterator[Problem]:
     filling = []
-    for node in cluster.informers.of(NODE).names():
+    for node in sorted(cluster.informers.of(NODE).names()):
         await yield_if_due(for_response=True)
         for folder, space in _disks_of(cluster, node):
             has_pressure = not folder and _has_disk_pressure(cluster, node)
