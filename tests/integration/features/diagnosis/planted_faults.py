@@ -300,7 +300,7 @@ WAVES = {
              "'until [ $(wc -c </mnt/a) = 3145728 ]; do sleep 0.1; done'", fill("full", 100)],
             "node/n1/disk*/full", r"is full.*full-disk/app \(3Mi\)", [empty("full")],
         ),
-        Fault("webhook", [WEBHOOK], "validatingwebhookconfiguration/app/*", "default/hooks does not exist", [Remedy("patch")]),
+        Fault("webhook", [WEBHOOK], "validatingwebhookconfiguration/app/*", "default/hooks does not exist", [Remedy("patch"), "delete validatingwebhookconfiguration app"]),
         Fault(
             "node", [lambda site: site.cluster.kill_machine(site.cluster.agents["n3"])], "node/n3", "is not ready",
             [lambda site: site.cluster.restart(site.cluster.agents["n3"])],
