@@ -120,7 +120,9 @@ async def test_status_names_the_pods_that_were_started_without_a_view(tmp_path: 
     async def problems() -> list[str]:
         node = await master.client.get(NODE, "", "n1")
         return [
-            f"{each.cause}; {each.remedy}" for each in node_problems([node], absent=()) if "private" in each.cause
+            f"{each.cause}; {each.remedy}"
+            for each in node_problems([node], absent=())
+            if "private" in each.cause
         ]
 
     async def start(name: str) -> None:

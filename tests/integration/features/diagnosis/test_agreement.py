@@ -145,7 +145,11 @@ async def test_all_five_places_agree(wave, tmp_path, disks):
         "capacity": "cpu=4,memory=1Gi,pods=110",
         "master_flags": [PATIENT, *([f"--backup-to={backups}"] if is_of_masters else [])],
     }
-    async with chromium() as browser, site_of(browser, 2 if is_of_masters else 3, **options) as site, receiving() as receiver:
+    async with (
+        chromium() as browser,
+        site_of(browser, 2 if is_of_masters else 3, **options) as site,
+        receiving() as receiver,
+    ):
         site.disks, site.backups = disks, backups
         trials = [Trial(site, fault) for fault in WAVES[wave]]
         for trial in trials:
