@@ -15,6 +15,7 @@ DUPLICATE_MACHINE_ID_REMEDY = (
     "on each copy, run `rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup` and "
     "reboot, which may change its address"
 )
+SEE_LEADERS_LOG = "the log of the leading master has the details"
 _NAMES_MAX = 4
 
 

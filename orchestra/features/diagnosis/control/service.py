@@ -10,7 +10,6 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest
 from orchestra.control.agents.hub import AgentHub
-from orchestra.features.diagnosis.control.explanations.known_problems import add_problem, concerning
 from orchestra.features.diagnosis.control.history.queries import query_history
 from orchestra.features.diagnosis.control.history.recorder import TimelineRecorder
 from orchestra.features.diagnosis.control.history.sampler import UsageSampler
@@ -195,6 +194,9 @@ class InsightLeader:
         self, explanation: pb.Explanation, permissions: CallerPermissions, *asked: ObjectName
     ) -> pb.Explanation:
         """Adds the problems that concern the objects of an explanation, or those that were asked about."""
+        await import_in_thread("orchestra.features.diagnosis.control.explanations.known_problems")
+        from orchestra.features.diagnosis.control.explanations.known_problems import add_problem, concerning
+
         names = [*asked, *(ObjectName.from_ref(step.ref) for step in explanation.steps)]
         # The chain has followed the explained problems. Those of other paths and Services do not count.
         roots = [ObjectName.from_ref(step.ref) for step in explanation.steps[:1] if step.state != pb.WELL]

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.objects.problems.problem import Problem, Severity
+from orchestra.objects.problems.problem import SEE_LEADERS_LOG, Problem, Severity
 
 T = TypeVar("T")
 
@@ -17,7 +17,6 @@ log = get_logger("diagnosis")
 
 # Begins the id of the problem about a check that has failed.
 FAILED_CHECK: Final = "check/"
-SEE_LEADERS_LOG: Final = "the log of the leading master has the details"
 _LOGGED_MAX: Final = 1000
 
 

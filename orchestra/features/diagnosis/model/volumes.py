@@ -79,7 +79,8 @@ def _faults(volume: storage.PersistentVolume, *, has_node: bool) -> Iterator[_Fa
         remedy = f"unless it has a copy on another node, run {restore}"
         yield "lost", f"{claim} was on node {node}, which no longer exists", remedy
     is_missing_data = missing_data.lacks_folder(volume) and claim_name(volume) and not is_mirrored
-    if (why := annotations.get(FAILURE)) and not is_missing_data:
+    why = annotations.get(FAILURE)
+    if why and not is_missing_data:
         yield "unavailable", f"node {node} cannot provide {claim}: {why}", ""
     if why := annotations.get(snapshots.COPY_PROBLEM):
         yield "source", f"{claim} cannot be copied from its source: {why}", ""

@@ -6,13 +6,13 @@ from functools import partial
 
 import pytest
 
+from orchestra.features.diagnosis.control import disks
+from orchestra.features.diagnosis.control.disks import Space
 from orchestra.features.diagnosis.control.history.recorder import timeline_entry_of
 from orchestra.features.diagnosis.control.notifications.survey import take_survey
 from orchestra.features.diagnosis.control.notifications.tracker import Occasion, Timing, Tracker
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.features.diagnosis.control.visibility import visible
-from orchestra.features.diagnosis.model import disks
-from orchestra.features.diagnosis.model.disks import Space
 from orchestra.objects.kinds import CRON_JOB, DEPLOYMENT, POD, SERVICE
 from orchestra.objects.problems.problem import Severity
 from orchestra.objects.workloads.applications import ObjectName

@@ -67,9 +67,8 @@ async def policies(cluster: CheckContext) -> AsyncIterator[Problem]:
     if not len(cluster.informers.of(NETWORK_POLICY)):
         return
     nodes = cluster.informers.of(NODE).iterate()
-    unable = {
-        each.metadata.name: why async for each in nodes if is_ready(each) and (why := why_no_policies(each))
-    }
+    reasons = {each.metadata.name: why_no_policies(each) async for each in nodes if is_ready(each)}
+    unable = {name: why for name, why in reasons.items() if why}
     if names := sorted(unable):
         cause = f"it cannot enforce network policies, so it gets no pod that one selects: {unable[names[0]]}"
         yield shared_warning("node/network-policies", names, cause, RUN_DOCTOR_THERE, is_quiet=True)

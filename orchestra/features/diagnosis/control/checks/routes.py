@@ -71,7 +71,9 @@ async def announcements(cluster: CheckContext) -> AsyncIterator[Problem]:
     nodes = set(cluster.informers.of(kinds.NODE).names()) if refusals else set()
     for name, entries in refusals.items():
         service = cluster.informers.find(kinds.SERVICE, name.namespace, name.name)
-        for address in service.status.loadBalancer.ingress if service else ():
+        if service is None:
+            continue
+        for address in service.status.loadBalancer.ingress:
             phrase = f" cannot announce {address.ip}: "
             refusing = {each.text.partition(phrase)[0].removeprefix("node "): each for each in entries}
             if nodes and nodes <= refusing.keys():

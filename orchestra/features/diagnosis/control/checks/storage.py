@@ -8,10 +8,10 @@ from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.features.diagnosis.control import disks
 from orchestra.features.diagnosis.control.check import CheckContext, check
+from orchestra.features.diagnosis.control.disks import Space
 from orchestra.features.diagnosis.control.permissions import MEMBERS_RIGHT
-from orchestra.features.diagnosis.model import disks
-from orchestra.features.diagnosis.model.disks import Space
 from orchestra.features.diagnosis.model.volumes import claim_name, mirror_setup_problems, volume_problems
 from orchestra.informers.folder_caches import FolderCaches
 from orchestra.informers.volume_caches import VolumeCaches
@@ -64,7 +64,9 @@ async def _measure(
     claims = {each.metadata.name: claim for each in wanted if (claim := claim_name(each))}
     session = cluster.hub.session(node)
     report = await cluster.hub.usage_queries.ask_volumes(session, claims) if session and claims else None
-    measured = (each for each in (report.volumes if report else ()) if each.name in claims)
+    if report is None:
+        return {}
+    measured = (each for each in report.volumes if each.name in claims)
     return {claims[each.name]: Space(each.used_bytes, each.available_bytes) for each in measured}
 
 

@@ -29,7 +29,7 @@ from orchestra.features.diagnosis.control.formatting import command, sentence
 from orchestra.features.diagnosis.control.history.recorder import timeline_entry_of
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.features.diagnosis.control.placement.sentences import RESTORE_COMMAND
-from orchestra.features.diagnosis.model.guard import SEE_LEADERS_LOG, CheckGuard
+from orchestra.features.diagnosis.model.guard import CheckGuard
 from orchestra.features.diagnosis.model.nodes import not_ready_text
 from orchestra.informers import BY_CONTROLLER, Informers
 from orchestra.informers.attachment_caches import AttachmentCaches
@@ -49,6 +49,7 @@ from orchestra.objects.pods.readiness import (
     readiness_gate_statuses,
 )
 from orchestra.objects.pods.start_order import SERVICE_LABEL, has_start_order_gate
+from orchestra.objects.problems.problem import SEE_LEADERS_LOG
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.volumes import csi, matching, snapshots
 from orchestra.objects.volumes.matching import claim_key

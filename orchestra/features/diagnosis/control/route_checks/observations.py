@@ -10,7 +10,7 @@ from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.diagnosis.control.formatting import sentence
-from orchestra.features.diagnosis.model.guard import SEE_LEADERS_LOG
+from orchestra.objects.problems.problem import SEE_LEADERS_LOG
 from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
