@@ -1,6 +1,14 @@
 /** Calls the masters with the session's token. All paths are relative to the page, for proxies. */
 
-import { awaitBeforeLeaving, BASE, beginSession, endSession, signInProblem, times, token } from "./session.js";
+import {
+  awaitBeforeLeaving,
+  BASE,
+  beginSession,
+  endSession,
+  signInProblem,
+  times,
+  token,
+} from "./session.js";
 
 // Set from a sign-out until the next sign-in.
 const SIGNED_OUT_KEY = `orchestra-signed-out:${BASE.pathname}`;

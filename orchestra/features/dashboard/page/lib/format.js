@@ -86,7 +86,9 @@ export function duration(seconds) {
 export function advanced(text, seconds) {
   return text.replace(/\b(\d+[smhdy])+\b/, (found) => {
     const parts = [...found.matchAll(/(\d+)(\w)/g)];
-    return duration(parts.reduce((sum, [, count, unit = ""]) => sum + Number(count) * (UNIT_SECONDS[unit] ?? 0), seconds));
+    return duration(
+      parts.reduce((sum, [, count, unit = ""]) => sum + Number(count) * (UNIT_SECONDS[unit] ?? 0), seconds),
+    );
   });
 }
 

@@ -52,8 +52,12 @@ function reload() {
  * @param {string[]} paths
  */
 export async function addStyles(paths) {
-  const links = paths.map((href) => Object.assign(document.createElement("link"), { rel: "stylesheet", href }));
-  const loading = links.map((link) => new Promise((onload, onerror) => Object.assign(link, { onload, onerror })));
+  const links = paths.map((href) =>
+    Object.assign(document.createElement("link"), { rel: "stylesheet", href }),
+  );
+  const loading = links.map(
+    (link) => new Promise((onload, onerror) => Object.assign(link, { onload, onerror })),
+  );
   document.head.append(...links);
   await Promise.all(loading).catch(() => {
     for (const link of links) link.remove();

@@ -18,13 +18,17 @@ const isSame = (one, other) => JSON.stringify(one) === JSON.stringify(other);
  */
 function childrenOf(versions) {
   if (versions.every((node) => !node || isMap(node))) {
-    return versions.map((node) => new Map(node?.items.map((/** @type {Json} */ pair) => [String(pair.key), pair])));
+    return versions.map(
+      (node) => new Map(node?.items.map((/** @type {Json} */ pair) => [String(pair.key), pair])),
+    );
   }
   if (!versions.every((node) => !node || (isSeq(node) && node.items.every(isMap)))) return undefined;
   /** @type {Json[][]} */
   const lists = versions.map((node) => node?.items ?? []);
-  return ITEM_KEYS.map((key) => lists.map((items) => new Map(items.map((item) => [item.get(key), item])))).find(
-    (found) => found.every((children, index) => !children.has(undefined) && children.size === lists[index]?.length),
+  return ITEM_KEYS.map((key) =>
+    lists.map((items) => new Map(items.map((item) => [item.get(key), item]))),
+  ).find((found) =>
+    found.every((children, index) => !children.has(undefined) && children.size === lists[index]?.length),
   );
 }
 
@@ -43,10 +47,15 @@ function merge(path, base, mine, theirs) {
   const [before, own, other] = (!isRemoved && childrenOf([base, mine, theirs])) || [];
   if (!before || !own || !other) {
     const change = theirs ? `changed ${path} to ${JSON.stringify(theirs).slice(0, 200)}` : `removed ${path}`;
-    throw new Error(`somebody has ${change} since you began: undo your change of it, or discard your changes`);
+    throw new Error(
+      `somebody has ${change} since you began: undo your change of it, or discard your changes`,
+    );
   }
   const isList = isSeq(mine);
-  const isReordered = !isSame([...before.keys()].filter((key) => own.has(key)), [...own.keys()].filter((key) => before.has(key)));
+  const isReordered = !isSame(
+    [...before.keys()].filter((key) => own.has(key)),
+    [...own.keys()].filter((key) => before.has(key)),
+  );
   const merged = isList ? new YAMLSeq() : new YAMLMap();
   for (const key of mergedOrder(isReordered ? [own, other] : [other, own])) {
     const [one, two, three] = [before, own, other].map((children) => children.get(key));

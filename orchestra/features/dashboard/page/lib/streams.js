@@ -139,7 +139,11 @@ export function useList(path, query, { limit = 100, asTable = false, keepsValue 
   const accept = asTable ? AS_TABLE : undefined;
   /** @type {(answer: Json) => ApiObject[]} */
   const rowsOf = (table) =>
-    (table.rows ?? []).map((/** @type {Json} */ row) => ({ ...row.object, cells: row.cells, receivedMs: Date.now() }));
+    (table.rows ?? []).map((/** @type {Json} */ row) => ({
+      ...row.object,
+      cells: row.cells,
+      receivedMs: Date.now(),
+    }));
 
   /** @type {(show: (page: Page) => void, signal: AbortSignal) => Promise<void>} */
   const follow = async (show, signal) => {

@@ -23,7 +23,13 @@ const LOOKS = [
   [/Err|BackOff|Fail|Kill|Evict|NotReady|Unknown|Lost|Invalid|OutOf|Signal|ExitCode|^Warning$/, "BAD"],
 ];
 /** The columns that hold an age, as KIND/COLUMN. Those of custom kinds have the type "date". */
-const AGING = ["Event/Last Seen", "Event/First Seen", "CronJob/Last Schedule", "Pod/Restarts", "Job/Duration"];
+const AGING = [
+  "Event/Last Seen",
+  "Event/First Seen",
+  "CronJob/Last Schedule",
+  "Pod/Restarts",
+  "Job/Duration",
+];
 const collator = new Intl.Collator("en", { numeric: true });
 
 /**
@@ -99,7 +105,8 @@ function columnsOf(kind, columns, { withNamespace, isWide }) {
       Age: (item) => h(Age, { seconds: created(item) }),
     };
     /** @type {Shown["draw"]} */
-    const draw = (Object.hasOwn(special, name) && special[name]) || ((item) => liveCell(kind, column, text(item), item));
+    const draw =
+      (Object.hasOwn(special, name) && special[name]) || ((item) => liveCell(kind, column, text(item), item));
     /** @type {Record<string, Shown["order"]>} */
     const orders = { Age: (item) => -created(item), "Last Seen": (item) => -item.metadata.resourceVersion };
     shown.push({ name, draw, order: (Object.hasOwn(orders, name) && orders[name]) || text });

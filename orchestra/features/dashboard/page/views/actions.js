@@ -91,7 +91,11 @@ function offered({ kind, object, may }) {
   const { annotations, ownerReferences } = object.metadata;
   // A stopped Job would stay stopped, and that of a CronJob is its owner's to run.
   const isRestartableJob =
-    kind.group === "batch" && kind.kind === "Job" && !ownerReferences && !object.spec.suspend && !annotations?.["orchestra.dev/stopped-containers"];
+    kind.group === "batch" &&
+    kind.kind === "Job" &&
+    !ownerReferences &&
+    !object.spec.suspend &&
+    !annotations?.["orchestra.dev/stopped-containers"];
   const cordons = !kind.group && kind.kind === "Node" && can("patch");
   /** @type {[string, boolean, () => Promise<(asking: Asking) => Child>][]} */
   const all = [
@@ -102,18 +106,14 @@ function offered({ kind, object, may }) {
     ],
     ["Restart", rolls, async () => Restart],
     ["Restart", isRestartableJob && can("delete") && may("create", "batch", "jobs"), loadRestartJob],
-    ["Edit Compose file", isComposeService(object) && can("patch") && may("list", "", "secrets"), loadEditCompose],
     [
-      "Roll back",
-      rolls && may("list", "apps", revisions),
-loadRollBack,
+      "Edit Compose file",
+      isComposeService(object) && can("patch") && may("list", "", "secrets"),
+      loadEditCompose,
     ],
+    ["Roll back", rolls && may("list", "apps", revisions), loadRollBack],
     [object.spec?.unschedulable ? "Uncordon" : "Cordon", cordons, async () => Cordon],
-    [
-      "Drain",
-      cordons && may("list", "", "pods") && may("create", "", "pods/eviction"),
-loadDrain,
-    ],
+    ["Drain", cordons && may("list", "", "pods") && may("create", "", "pods/eviction"), loadDrain],
     ["Delete", kind.verbs.includes("delete") && can("delete"), loadDelete],
   ];
   return all.flatMap(([name, isOffered, load]) => (isOffered ? [[name, load]] : []));

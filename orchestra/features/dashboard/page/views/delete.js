@@ -84,12 +84,17 @@ async function dataOf(claims, signal) {
   /** @type {(fate: string, ending: string) => string[]} */
   const say = (fate, ending) => {
     const names = claims.filter((_, index) => fates[index] === fate).map((claim) => claim.metadata.name);
-    return names.length ? [`The data of the claim${names.length > 1 ? "s" : ""} ${listed(names)} ${ending}.`] : [];
+    return names.length
+      ? [`The data of the claim${names.length > 1 ? "s" : ""} ${listed(names)} ${ending}.`]
+      : [];
   };
   return {
     erased: [
       ...say("erased", `is erased, ${WITH_COPIES}`),
-      ...say("unknown", `is erased, ${WITH_COPIES}, unless an administrator has set its volume to Retain or made it by hand`),
+      ...say(
+        "unknown",
+        `is erased, ${WITH_COPIES}, unless an administrator has set its volume to Retain or made it by hand`,
+      ),
       ...say("shared", "is erased with the last claim that shares it, unless its volume is set to Retain"),
     ],
     notes: say("kept", "stays in its PersistentVolume"),
@@ -128,7 +133,10 @@ function usedBy({ volumes = [], containers = [], initContainers = [] }) {
 async function usersOf({ kind, metadata }, signal) {
   const pods = await list("pods", metadata.namespace, signal);
   return (pods ?? [])
-    .filter(({ spec, status }) => !["Succeeded", "Failed"].includes(status?.phase) && usedBy(spec).includes(`${kind} ${metadata.name}`))
+    .filter(
+      ({ spec, status }) =>
+        !["Succeeded", "Failed"].includes(status?.phase) && usedBy(spec).includes(`${kind} ${metadata.name}`),
+    )
     .map((pod) => pod.metadata.name);
 }
 
@@ -146,21 +154,30 @@ async function ofWorkload(object, signal) {
   const { kind, metadata, spec } = object;
   const template = kind === "Pod" ? object : (spec.jobTemplate?.spec ?? spec).template;
   const [claims, services = [], ingresses = []] = await Promise.all(
-    ["persistentvolumeclaims", "services", "ingresses"].map((plural) => list(plural, metadata.namespace, signal)),
+    ["persistentvolumeclaims", "services", "ingresses"].map((plural) =>
+      list(plural, metadata.namespace, signal),
+    ),
   );
   /** @type {string[]} */
-  const prefixes = (spec.volumeClaimTemplates ?? []).map((/** @type {Json} */ each) => `${each.metadata.name}-${metadata.name}-`);
+  const prefixes = (spec.volumeClaimTemplates ?? []).map(
+    (/** @type {Json} */ each) => `${each.metadata.name}-${metadata.name}-`,
+  );
   const ofReplicas = (claims ?? []).filter(({ metadata: { name } }) =>
     prefixes.some((prefix) => name.startsWith(prefix) && /^\d+$/.test(name.slice(prefix.length))),
   );
-  const takesClaims = prefixes.length > 0 && spec.persistentVolumeClaimRetentionPolicy?.whenDeleted === "Delete";
+  const takesClaims =
+    prefixes.length > 0 && spec.persistentVolumeClaimRetentionPolicy?.whenDeleted === "Delete";
   const going = [...new Set([...ownedBy(object, claims ?? []), ...(takesClaims ? ofReplicas : [])])];
   const data = await dataOf(going, signal);
-  if (takesClaims && !claims) data.erased.push("The claims of its pods are deleted too, which may erase their data.");
+  if (takesClaims && !claims)
+    data.erased.push("The claims of its pods are deleted too, which may erase their data.");
   /** @type {Json[]} */
   const volumes = template.spec.volumes ?? [];
-  const temporary = volumes.filter((volume) => volume.emptyDir || volume.ephemeral).map((volume) => volume.name);
-  if (temporary.length) data.erased.push(`The files in its temporary volumes are erased: ${listed(temporary)}.`);
+  const temporary = volumes
+    .filter((volume) => volume.emptyDir || volume.ephemeral)
+    .map((volume) => volume.name);
+  if (temporary.length)
+    data.erased.push(`The files in its temporary volumes are erased: ${listed(temporary)}.`);
 
   const serving = services.filter(({ spec: { selector = {} } }) => {
     const terms = Object.entries(selector);
@@ -170,13 +187,20 @@ async function ofWorkload(object, signal) {
     /** @type {Json[]} */
     const paths = rules.flatMap((/** @type {Json} */ rule) => rule.http?.paths ?? []);
     const backends = [defaultBackend, ...paths.map((path) => path.backend)];
-    return backends.some((backend) => serving.some((service) => service.metadata.name === backend?.service?.name));
+    return backends.some((backend) =>
+      serving.some((service) => service.metadata.name === backend?.service?.name),
+    );
   });
   /** @type {(kind: string, objects: ApiObject[]) => string[]} */
   const named = (kind, objects) => objects.map((each) => `${kind} ${each.metadata.name}`);
   const gone = named("PersistentVolumeClaim", going);
   const staying = [
-    ...new Set([...named("PersistentVolumeClaim", ofReplicas), ...usedBy(template.spec), ...named("Service", serving), ...named("Ingress", routing)]),
+    ...new Set([
+      ...named("PersistentVolumeClaim", ofReplicas),
+      ...usedBy(template.spec),
+      ...named("Service", serving),
+      ...named("Ingress", routing),
+    ]),
   ].filter((each) => !gone.includes(each));
   const keepsData = staying.some((each) => each.startsWith("PersistentVolumeClaim "));
   return {
@@ -209,7 +233,10 @@ async function ofValues(object, signal) {
   const users = await usersOf(object, signal);
   return {
     erased: ["Its values are erased."],
-    notes: [users.length > 0 && `It is in use by ${listed(users)}. Running pods stay, but new ones that need it cannot start.`],
+    notes: [
+      users.length > 0 &&
+        `It is in use by ${listed(users)}. Running pods stay, but new ones that need it cannot start.`,
+    ],
   };
 }
 
@@ -228,7 +255,10 @@ async function ofVolume(volume) {
   const isBound = volume.status?.phase === "Bound";
   const waits = isBound && `It stays until its claim ${volume.spec.claimRef.name} is deleted too.`;
   if (!endsWithClaim(volume)) return { notes: [waits, "Its data stays on the disk."] };
-  return { erased: [`Its data is erased${isBound ? " once it has no claim" : ""}, ${WITH_COPIES}.`], notes: [waits] };
+  return {
+    erased: [`Its data is erased${isBound ? " once it has no claim" : ""}, ${WITH_COPIES}.`],
+    notes: [waits],
+  };
 }
 
 /** @type {Describe} */
@@ -236,7 +266,10 @@ async function ofOther(object, signal) {
   const { namespace } = object.metadata;
   const claims = namespace ? await list("persistentvolumeclaims", namespace, signal) : [];
   const { erased, notes } = await dataOf(ownedBy(object, claims ?? []), signal);
-  return { erased, notes: ["Objects that name it as their owner go with it. Those that it only refers to stay.", ...notes] };
+  return {
+    erased,
+    notes: ["Objects that name it as their owner go with it. Those that it only refers to stay.", ...notes],
+  };
 }
 
 /** @type {Record<string, Describe>} By GROUP/KIND. */
@@ -252,7 +285,9 @@ const DESCRIPTIONS = {
   "/ReplicationController": ofWorkload,
   "/Secret": ofValues,
   "apiextensions.k8s.io/CustomResourceDefinition": async ({ spec }) => ({
-    erased: [`Every ${spec.names.kind} of the cluster is deleted too, with the objects and the data that it owns.`],
+    erased: [
+      `Every ${spec.names.kind} of the cluster is deleted too, with the objects and the data that it owns.`,
+    ],
   }),
   "apps/DaemonSet": ofWorkload,
   "apps/Deployment": ofWorkload,

@@ -21,14 +21,19 @@ const { code, p } = tags;
  */
 async function savedFiles({ namespace, labels }, signal) {
   const labelSelector = `orchestra.dev/compose-files,${COMPOSE_PROJECT}=${labels?.[COMPOSE_PROJECT]}`;
-  const [secret] = (await call(`api/v1/namespaces/${namespace}/secrets`, { query: { labelSelector }, signal })).items;
+  const [secret] = (
+    await call(`api/v1/namespaces/${namespace}/secrets`, { query: { labelSelector }, signal })
+  ).items;
   if (!secret) return { files: new Map() };
   /** @param {string} key */
   const text = (key) => new TextDecoder().decode(decodeBase64(secret.data[key] ?? ""));
   /** @type {{ key: string, path: string }[]} */
   const index = JSON.parse(text("index.json"));
   const origin = secret.metadata.annotations?.["orchestra.dev/compose-files-origin"];
-  return { files: new Map(index.map(({ key, path }) => [path, text(key)])), origin: origin && JSON.parse(origin) };
+  return {
+    files: new Map(index.map(({ key, path }) => [path, text(key)])),
+    origin: origin && JSON.parse(origin),
+  };
 }
 
 /** @param {import("./actions.js").Asking} asking */
@@ -39,7 +44,10 @@ export function EditCompose({ object: { metadata }, path, onClose }) {
   const file = saved?.origin ? undefined : saved?.files.get("compose.yaml");
   const open = async () => {
     handOver("compose", file ?? "");
-    handOver("compose-settings", JSON.stringify({ env: saved?.files.get(".env") ?? "", name, namespace: metadata.namespace }));
+    handOver(
+      "compose-settings",
+      JSON.stringify({ env: saved?.files.get(".env") ?? "", name, namespace: metadata.namespace }),
+    );
     location.assign(href(["create", "compose"]));
   };
   const where = saved?.origin && [" in ", code(null, saved.origin.folder), ` on ${saved.origin.machine}`];
@@ -47,10 +55,16 @@ export function EditCompose({ object: { metadata }, path, onClose }) {
     Dialog,
     { title: `Edit the project ${name}`, verb: "Open the file", confirm: Boolean(file) && open, onClose },
     !saved && (failure(error) ?? loading()),
-    file && p(null, "This opens the Compose file as it was last deployed. Nothing changes until you deploy it."),
+    file &&
+      p(null, "This opens the Compose file as it was last deployed. Nothing changes until you deploy it."),
     saved &&
       !file && [
-        p(null, "This project was deployed from the command line. Change its Compose file", where, ", and run there:"),
+        p(
+          null,
+          "This project was deployed from the command line. Change its Compose file",
+          where,
+          ", and run there:",
+        ),
         h(Command, { text: `orchestra compose -p ${name} -n ${metadata.namespace} up -d` }),
       ],
   );

@@ -54,7 +54,10 @@ export function ManifestTab({ kind, target, object, may }) {
   return group(
     mayEdit &&
       isComposeService(object) &&
-      p({ class: "notice IDLE" }, "This is made from a Compose file. To change the service, choose “Edit Compose file” above."),
+      p(
+        { class: "notice IDLE" },
+        "This is made from a Compose file. To change the service, choose “Edit Compose file” above.",
+      ),
     div(
       { class: "toolbar" },
       !isChanged && checkbox("With its status", isWhole, setWhole),
