@@ -68,7 +68,13 @@ class FolderCaches(VolumeCaches):
             for record in self.records(namespace):
                 if record.missing:
                     subject = ObjectName(namespace, record.claim, record.claim and self.claims.kind.kind)
-                    yield replace(missing_data.of_folder(namespace, record), subject=subject)
+                    users = frozenset(map(ObjectName.of, self._pods_with(namespace, record)))
+                    yield replace(missing_data.of_folder(namespace, record), subject=subject, affects=users)
+
+    def _pods_with(self, namespace: str, record: FolderRecord) -> Iterator[core.Pod]:
+        for pod in self.pods.list(namespace):
+            if needs_folder_records(pod) and any(use.identity in record.uses for use in self.uses_of(pod)):
+                yield pod
 
     def uses_of(self, pod: core.Pod) -> list[FolderUse]:
         return folder_uses.uses_of(pod, partial(self._volume_of_name, pod.metadata.namespace))

@@ -199,7 +199,13 @@ async def _check_copies(parts: AgentParts) -> None:
     from orchestra_agent.volumes.persistent_volumes.copy_checks import check_copies
 
     settings = parts.context.settings
-    await check_copies(settings.name, settings.data_dir, catalog, parts.session.outbox.report_volume)
+    await check_copies(
+        settings.name,
+        settings.data_dir,
+        catalog,
+        parts.session.outbox.report_volume,
+        parts.provisioner.check_again,
+    )
 
 
 async def _remove_abandoned_restores(parts: AgentParts) -> None:

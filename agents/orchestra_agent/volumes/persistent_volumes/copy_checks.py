@@ -1,4 +1,4 @@
-"""Reports which of this node's snapshots and replicas are not on its disks. It changes no file."""
+"""Notices which of this node's volumes, snapshots and replicas are not on its disks. It changes no file."""
 
 import asyncio
 import os
@@ -17,7 +17,11 @@ _INTERVAL_SECONDS: Final = 5.0
 
 
 async def check_copies(
-    node: str, data_dir: Path, catalog: VolumeCatalog, report: Callable[[wire.VolumeReport], None]
+    node: str,
+    data_dir: Path,
+    catalog: VolumeCatalog,
+    report: Callable[[wire.VolumeReport], None],
+    on_missing_data: Callable[[str], None],
 ) -> None:
     """Runs until it is cancelled. A report is repeated until the volume's object agrees with it."""
 
@@ -30,6 +34,19 @@ async def check_copies(
         # A disk may hang.
         for each in await asyncio.to_thread(changed_copies, node, data_dir, provisioned()):
             report(each)
+        for name in await asyncio.to_thread(_without_data, node, data_dir, provisioned()):
+            on_missing_data(name)
+
+
+def _without_data(node: str, data_dir: Path, provisioned: Iterable[storage.PersistentVolume]) -> list[str]:
+    """Returns the names of the plain volumes whose folder has disappeared. It blocks."""
+    own = (each for each in provisioned if volumes.node_of(each) == node and not volumes.is_mirrored(each))
+    return [
+        each.metadata.name
+        for each in own
+        if volumes.PROVIDED in each.metadata.annotations
+        and not os.path.isdir(data_dir / volumes.home_of(each) / volumes.DATA_FOLDER)
+    ]
 
 
 def changed_copies(

@@ -90,6 +90,10 @@ class VolumeProvisioner:
                         )
                 await self._changed.wait()
 
+    def check_again(self, name: str) -> None:
+        self._reconciled.pop(name, None)
+        self._changed.set()
+
     def _on_task_done(self, name: str, _: object) -> None:
         self._busy.discard(name)
         self._catalog.failures.pop(name, None)

@@ -205,7 +205,12 @@ class ClusterChecks:
     async def _fetch_problems(self) -> None:
         fetch = partial(self._session.client.overview, problems=ITEMS_MAX, is_thorough=True)
         summary = (await own_overview(self._session, fetch)).summary
-        if summary.hidden:
+        if "pods" in summary.hidden:
+            cause = f"your role does not allow checking the applications in {self._session.namespace}"
+            self.own_problems.append(
+                Problem("rights", Severity.PROBLEM, cause, "name your namespace with -n")
+            )
+        elif summary.hidden:
             self.skipped.append(f"{', '.join(summary.hidden)} (your role does not allow it)")
         if summary.more_problems:
             self.skipped.append(f"{summary.more_problems} further problems (choose a namespace with -n)")

@@ -250,6 +250,9 @@ def _next_steps(session: Session, overview: pb.OverviewUpdate, record: ClusterRe
     if applications:
         steps.append(f"{_command(session, 'get pods -A')}\tlist the pods")
     elif "pods" in overview.summary.hidden:
+        steps.append(
+            f"{_command(session, 'status -n NAMESPACE')}\tcheck a namespace in which you have a role"
+        )
         steps.append(f"{_command(session, 'auth can-i --list')}\tsee what your role allows")
     else:
         steps.append(f"{_command(session, 'apply -f examples/web.yaml')}\trun an example")

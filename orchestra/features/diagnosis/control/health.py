@@ -51,6 +51,7 @@ READY_GRACE_NS: Final = 120 * NS_PER_SECOND
 # A pod whose volume cannot be mounted is BAD after this shorter time. It is not 0, because the ConfigMap or
 # Secret for the volume may be created just after the pod.
 MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
+_FIRST_POD_NS: Final = 20 * NS_PER_SECOND
 # A container that keeps crashing is briefly ready. So a ready pod with several restarts is still BAD until
 # this time has passed since the last restart.
 STEADY_NS: Final = 60 * NS_PER_SECOND
@@ -164,7 +165,7 @@ def of_workload(
         is_stopped = obj.metadata.annotations.get(STOPPED_CONTAINERS)
         return Health(IDLE, "Stopped" if is_stopped else "Stopped or paused")
     if isinstance(obj, batch.Job):
-        return _of_job(obj, pods_per_state)
+        return _of_job(obj, pods_per_state, now_ns)
     if isinstance(obj, batch.CronJob):
         return _of_cron_job(obj, pods_per_state, now_ns, child_jobs)
     progress = progress_of(obj)
@@ -223,7 +224,7 @@ def failure_message(obj: ObjectWithStatus) -> str:
     return ""
 
 
-def _of_job(job: batch.Job, pods_per_state: Mapping[int, int]) -> Health:
+def _of_job(job: batch.Job, pods_per_state: Mapping[int, int], now_ns: int) -> Health:
     # A Compose service without a restart policy is a Job, but it is usually a server that never completes.
     is_compose_service = SERVICE_LABEL in job.metadata.labels
     if (end := jobs.finished_condition(job)) is not None:
@@ -234,12 +235,28 @@ def _of_job(job: batch.Job, pods_per_state: Mapping[int, int]) -> Health:
         return Health(BAD, "Exited with an error" if is_compose_service else f"Failed: {end.reason}")
     if job.spec.suspend:
         return Health(IDLE, "Suspended")
+    if (due_ns := _pod_deadline_ns(job)) and not any(pods_per_state.values()):
+        return (
+            Health(BAD, "It gets no pod") if now_ns >= due_ns else Health(BUSY, "It has no pod yet", due_ns)
+        )
     if is_compose_service:
         return _of_running_service(job, pods_per_state)
     done = f"{job.status.succeeded} of {job.spec.completions or 1} done"
     if pods_per_state.get(BAD):
         return Health(BAD, done)
     return Health(WELL if pods_per_state.get(WELL) else BUSY, done)
+
+
+def _pod_deadline_ns(job: batch.Job) -> int:
+    """Returns when a Job that has never had a pod counts as refused, or 0 for any other."""
+    status = job.status
+    wants_pod = job.spec.parallelism and not job.spec.suspend and jobs.finished_condition(job) is None
+    has_had_pod = status.active or status.succeeded or status.failed or status.terminating
+    return (
+        ns_of(status.startTime) + _FIRST_POD_NS
+        if wants_pod and status.startTime.seconds and not has_had_pod
+        else 0
+    )
 
 
 def _of_running_service(job: batch.Job, pods_per_state: Mapping[int, int]) -> Health:
@@ -258,6 +275,15 @@ def last_finished_job(child_jobs: Sequence[batch.Job]) -> batch.Job | None:
     return max(ended, key=lambda job: ns_of(job.metadata.creationTimestamp), default=None)
 
 
+def job_to_explain(child_jobs: Sequence[batch.Job]) -> batch.Job | None:
+    """Returns a CronJob's last Job if that has failed, and else the oldest that still runs."""
+    last = last_finished_job(child_jobs)
+    if last is not None and jobs.true_condition(last.status, jobs.FAILED):
+        return last
+    running = (each for each in child_jobs if jobs.finished_condition(each) is None)
+    return min(running, key=lambda job: ns_of(job.metadata.creationTimestamp), default=None)
+
+
 def _of_cron_job(
     cron_job: batch.CronJob, pods_per_state: Mapping[int, int], now_ns: int, child_jobs: Sequence[batch.Job]
 ) -> Health:
@@ -268,12 +294,14 @@ def _of_cron_job(
     if cron_job.spec.suspend:
         return Health(IDLE, "Suspended")
     last = last_finished_job(child_jobs)
-    if last is not None and _of_job(last, {}).state == BAD:
+    if last is not None and _of_job(last, {}, now_ns).state == BAD:
         return Health(BAD, "Its last run has failed")
     lapse = lapse_of(cron_job, child_jobs)
-    due_ns = 0 if lapse is None else lapse.since * NS_PER_SECOND
-    if lapse is not None and due_ns <= now_ns:
-        return Health(BAD, lapse.status)
+    lapses = [] if lapse is None else [(lapse.since * NS_PER_SECOND, lapse.status)]
+    lapses += ((due, "Its run gets no pod") for due in map(_pod_deadline_ns, child_jobs) if due)
+    due_ns, status = min(lapses, default=(0, ""))
+    if lapses and due_ns <= now_ns:
+        return Health(BAD, status)
     if cron_job.status.active:
         return Health(WELL, "Running", due_ns)
     return Health(IDLE, f"Schedule {cron_job.spec.schedule}", due_ns)

@@ -239,6 +239,10 @@ WAVES = {
         ),
         Fault("cron-replaced", [cron(SLEEP, concurrencyPolicy="Replace")], CRON, "has not succeeded", [cron("true"), "delete jobs --all"]),
         Fault("cron-forgets", [cron("exit 9", failedJobsHistoryLimit=0)], CRON, "has not succeeded", [cron("true")]),
+        Fault(
+            "cron-refused", [made("ResourceQuota", spec={"hard": {"pods": "0"}}), cron("true", concurrencyPolicy="Forbid")],
+            CRON, "run gets no pod", ["delete quota app", "delete jobs --all"],
+        ),
         Fault("no-claim", [with_claim()], APP, "(?i)claim.*(not found|not exist)", [claim()]),
         Fault(
             "deleted-claim", [claim(), with_claim(), READY, "delete pvc app --wait=false"],
@@ -246,8 +250,7 @@ WAVES = {
         ),
         Fault(
             "lost-volume",
-            [storage_class("lost"), claim(storageClassName="lost"), with_claim(), READY, "scale deploy/app --replicas=0",
-             "wait --for=delete pods -l app", lose_volume, "scale deploy/app --replicas=1"],
+            [storage_class("lost"), claim(storageClassName="lost"), with_claim(), READY, lose_volume],
             "data/lost-volume/app", "lacks its data", [Remedy("volume start-empty")], CLAIM,
             remedy="backup restore.*start-empty",
         ),

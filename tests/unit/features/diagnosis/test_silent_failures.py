@@ -13,7 +13,7 @@ from orchestra.features.diagnosis.control.notifications.survey import take_surve
 from orchestra.features.diagnosis.control.notifications.tracker import Occasion, Timing, Tracker
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.features.diagnosis.control.visibility import visible
-from orchestra.objects.kinds import CRON_JOB, DEPLOYMENT, POD, SERVICE
+from orchestra.objects.kinds import CRON_JOB, DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER, POD, SERVICE
 from orchestra.objects.problems.problem import Severity
 from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
@@ -168,6 +168,20 @@ async def test_an_outage_is_a_warning_for_an_hour_and_is_sent_once():
         assert not await causes(cluster, "deployment/")
         recorder.cancel()
         await asyncio.wait([recorder])
+
+
+async def test_an_autoscaler_without_metrics_is_reported_after_a_while():
+    target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "db"}
+    made = HORIZONTAL_POD_AUTOSCALER.message(
+        metadata={"namespace": "default", "name": "db"}, spec={"scaleTargetRef": target, "maxReplicas": 3}
+    )
+    async with running() as cluster:
+        await cluster.leader.create(workload("db", 1), made)
+        await take_down(cluster, 1)
+        assert not await causes(cluster, "horizontal")
+        await asyncio.sleep(330)
+        (cause,) = (await causes(cluster, "horizontal")).values()
+        assert cause.startswith("it cannot scale deployment/db: ")
 
 
 async def test_an_address_is_reported_if_no_node_announces_it():

@@ -92,6 +92,8 @@ async def not_found_hint(session: Session, name: str) -> str:
     scope = session.namespace if session.settings.is_namespace_explicit else ""
     known = await _applications(session, scope) or await _applications(session, session.namespace)
     text = "No application, Service or node that you may list has that name either."
+    if not session.settings.is_namespace_explicit and not known:
+        text += " If your roles are in another namespace, name it with -n."
     for similar in difflib.get_close_matches(name, {each.metadata.name for each in known}, n=1, cutoff=0.7):
         return f'{text} Did you mean "{similar}"?'
     return f"{text} `{shlex.join(['orchestra', 'status', *session.cluster_flags])}` lists the applications."

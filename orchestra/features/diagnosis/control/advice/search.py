@@ -285,7 +285,8 @@ class AdviceSearch:
         if kind_of(source) is DEPLOYMENT and running and count > subject.unavailable:
             patch = {"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": count}}}}
             yield ProposedChange(
-                f"set maxUnavailable to {count}, so that an old pod leaves before its replacement starts",
+                f"set maxUnavailable to {count}, so that an old pod leaves before its replacement starts"
+                + (", which interrupts the application" if running == 1 else ""),
                 ChangeImpact.SMALL,
                 () if subject.file else patch_command(source, patch),
                 edit_subject=lambda each: replace(each, unavailable=count),

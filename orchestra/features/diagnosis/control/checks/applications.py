@@ -25,6 +25,8 @@ from orchestra.pb import insight_v1_pb2 as pb
 # How long a past event is reported. A kill also ends with its pod, which a higher limit replaces.
 _OUTAGE_SECONDS: Final = 3600
 _KILL_SECONDS: Final = 86400
+# New pods have no metrics for a while.
+_METRICS_SECONDS: Final = 300
 
 
 def _id_of(application: ObjectName) -> str:
@@ -151,6 +153,27 @@ async def kills(cluster: CheckContext) -> AsyncIterator[Problem]:
                 is_past=True,
                 needs=_needs(name),
             )
+
+
+@check("the autoscalers", kinds.HORIZONTAL_POD_AUTOSCALER)
+async def autoscalers(cluster: CheckContext) -> AsyncIterator[Problem]:
+    async for autoscaler in cluster.informers.of(kinds.HORIZONTAL_POD_AUTOSCALER).iterate():
+        name = ObjectName.of(autoscaler)
+        target = autoscaler.spec.scaleTargetRef
+        scaled = ObjectName(name.namespace, target.name, target.kind, target.apiVersion.rpartition("/")[0])
+        for each in autoscaler.status.conditions:
+            since = each.lastTransitionTime.seconds
+            is_failing = each.type in ("AbleToScale", "ScalingActive") and each.reason.startswith("Failed")
+            if is_failing and since < cluster.now - _METRICS_SECONDS and not _is_bad(cluster, scaled):
+                yield Problem(
+                    _id_of(name),
+                    Severity.WARNING,
+                    f"it cannot scale {_id_of(scaled)}: {each.message}",
+                    f"see `{command('describe', name)}`",
+                    subject=name,
+                    since=since,
+                    affects=frozenset([scaled]),
+                )
 
 
 @check("past outages", kinds.POD)

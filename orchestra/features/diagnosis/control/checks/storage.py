@@ -28,12 +28,13 @@ _INCOMPLETE_ON_NODE: Final = "backups/incomplete/"
 
 
 def _with_users(cluster: CheckContext, problem: Problem) -> Problem:
-    """Adds the pods and the applications that use a problem's claim."""
+    """Adds the pods that use a problem's claim, and the applications of all pods that it affects."""
+    find = cluster.informers.find
+    pods = list(filter(None, (find(POD, each.namespace, each.name) for each in problem.affects)))
     claim = problem.subject
-    if claim is None or claim.kind != PERSISTENT_VOLUME_CLAIM.kind:
-        return problem
-    pods = VolumeCaches(cluster.informers).pods_using(f"{claim.namespace}/{claim.name}")
-    applications = (application_of_pod(pod, cluster.informers.find) for pod in pods)
+    if claim is not None and claim.kind == PERSISTENT_VOLUME_CLAIM.kind:
+        pods += VolumeCaches(cluster.informers).pods_using(f"{claim.namespace}/{claim.name}")
+    applications = (application_of_pod(pod, find) for pod in pods)
     return replace(problem, affects=frozenset((*map(ObjectName.of, pods), *applications)))
 
 

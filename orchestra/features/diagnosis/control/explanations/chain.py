@@ -162,10 +162,11 @@ class CauseChain:
         self._steps.append(step)
         if state in _UNHEALTHY:
             # Skip a pod's BackOff Events, because the failing container gets its own, more detailed step.
+            # Missing data is a problem while it lasts, and afterwards its Event's advice would erase it.
             events = (
                 entry
                 for entry in await self._events(obj)
-                if (entry.reason, entry.subject.kind) != ("BackOff", "Pod")
+                if (entry.reason, entry.subject.kind) != ("BackOff", "Pod") and entry.reason != "DataMissing"
             )
             step.events.extend(islice(events, _EVENTS_MAX))
         return step
@@ -210,11 +211,14 @@ class CauseChain:
         newest = (
             current_replica_set(obj, direct_owners)
             if isinstance(obj, apps.Deployment)
-            else health.last_finished_job(direct_owners)
+            else health.job_to_explain(direct_owners)
         )
         has_outdated_pods = kind is kinds.DEPLOYMENT and health.updated_pods(obj) is not None
         if isinstance(obj, apps.Deployment) and obj.spec.paused:
             step.advice.add(text="Resume it.", commands=[command("rollout resume", ObjectName.of(obj))])
+        elif isinstance(newest, batch.Job) and jobs.finished_condition(newest) is None:
+            text = "A run keeps the template with which it began. To end it, delete it."
+            step.advice.add(text=text, commands=[command("delete", ObjectName.of(newest))])
         elif object_health.state == pb.BAD and has_outdated_pods:
             text = "If the new revision is at fault, go back to the one before."
             step.advice.add(text=text, commands=[command("rollout undo", ObjectName.of(obj))])

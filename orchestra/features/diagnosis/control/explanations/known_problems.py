@@ -20,7 +20,9 @@ def add_problem(explanation: pb.Explanation, problem: Problem) -> None:
     steps = explanation.steps
     if problem.subject and not problem.is_explained:
         step = next((each for each in steps if each.ref == message.subject and not each.container), None)
-        if step is None:
+        if steps and not problem.subject.name:
+            step = steps[0]
+        elif step is None:
             step = steps.add(depth=min(len(steps), 1), ref=message.subject, state=pb.WELL)
         if message.text not in step.text:
             step.text = f"{step.text} {message.text}".lstrip()

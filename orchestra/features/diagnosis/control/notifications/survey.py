@@ -102,6 +102,7 @@ class Survey:
             since=problem.since,
             is_urgent=problem.is_past or (subject is not None and self._is_expiring_job(subject)),
             is_past=problem.is_past,
+            caused_by=problem.caused_by,
             nodes=tuple(each.name for each in problem.affects if each.kind == kinds.NODE.kind),
         )
 

@@ -34,6 +34,7 @@ class Report(NamedTuple):
     # As in `Problem`.
     since: int = 0
     is_past: bool = False
+    caused_by: str = ""
     # The other nodes that it concerns. It is not stored.
     nodes: tuple[str, ...] = ()
     # It is due at once, because it is past or its object will soon be deleted.
@@ -154,14 +155,14 @@ class Tracker:
                 counts[key.namespace] += 1
                 incident = self.incidents[key] = Incident(report, began=min(report.since or now, now))
                 _record_presence(incident, report, timing, elapsed=0)
-                if report.is_past and self._knows_problem_of(key):
+                if report.is_past and self._knows_problem_of(key, report):
                     incident.told = incident.confirmed
                     incident.told_at = now
 
-    def _knows_problem_of(self, past: ProblemKey) -> bool:
+    def _knows_problem_of(self, past: ProblemKey, report: Report) -> bool:
         """Whether a past event is that of a problem which was sent while it lasted."""
-        incident = self.incidents.get(past._replace(id=past.id.rpartition("/")[0]))
-        return incident is not None and bool(incident.confirmed)
+        keys = past._replace(id=past.id.rpartition("/")[0]), ProblemKey("", report.caused_by)
+        return any(self.incidents[key].confirmed for key in keys if key in self.incidents)
 
     def rename(self, keys: Mapping[ProblemKey, ProblemKey]) -> None:
         for old in keys.keys() & self.incidents.keys():

@@ -40,6 +40,7 @@ from orchestra.objects.network.published_ports import (
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.objects.pods.lifecycle.states import is_idle_on_request
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.selectors import selector_from_map
 from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.applications import ObjectName, application_of_pod
@@ -337,6 +338,10 @@ class ServiceChecks:
         )
         advice = "Compare its selector with the labels of the pods in its own namespace."
         command_line = f"orchestra get pods --show-labels -n {service.metadata.namespace}"
+        if states and SERVICE_LABEL in service.metadata.labels:
+            text = f"The Compose service {service.metadata.labels[SERVICE_LABEL]} has exited, so it cannot answer."
+            advice = "Read its log. To keep it running, give it `restart: always`."
+            command_line = ""
         return Observation(
             pb.BUSY if is_recent else pb.BAD,
             text,
