@@ -235,7 +235,8 @@ def _of_job(job: batch.Job, pods_per_state: Mapping[int, int], now_ns: int) -> H
         return Health(BAD, "Exited with an error" if is_compose_service else f"Failed: {end.reason}")
     if job.spec.suspend:
         return Health(IDLE, "Suspended")
-    if (due_ns := _pod_deadline_ns(job)) and not any(pods_per_state.values()):
+    due_ns = _pod_deadline_ns(job)
+    if due_ns and not any(pods_per_state.values()):
         return (
             Health(BAD, "It gets no pod") if now_ns >= due_ns else Health(BUSY, "It has no pod yet", due_ns)
         )

@@ -339,7 +339,8 @@ class ServiceChecks:
         advice = "Compare its selector with the labels of the pods in its own namespace."
         command_line = f"orchestra get pods --show-labels -n {service.metadata.namespace}"
         if states and SERVICE_LABEL in service.metadata.labels:
-            text = f"The Compose service {service.metadata.labels[SERVICE_LABEL]} has exited, so it cannot answer."
+            name = service.metadata.labels[SERVICE_LABEL]
+            text = f"The Compose service {name} has exited, so it cannot answer."
             advice = "Read its log. To keep it running, give it `restart: always`."
             command_line = ""
         return Observation(
