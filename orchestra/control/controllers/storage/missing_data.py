@@ -209,6 +209,9 @@ class MissingDataReconciler:
             options = delete_options(pod)
             options.gracePeriodSeconds = 0
             await unless_gone(self._objects.delete(POD, *key_of(pod), options))
+        # A running pod would keep the lost folder, and its writes would miss the new one.
+        for pod in (each for each in pods if each.spec.nodeName == node and each.status.phase == "Running"):
+            await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         return True
 
     async def _change_volume(

@@ -253,11 +253,11 @@ def _pod_deadline_ns(job: batch.Job) -> int:
     status = job.status
     wants_pod = job.spec.parallelism and not job.spec.suspend and jobs.finished_condition(job) is None
     has_had_pod = status.active or status.succeeded or status.failed or status.terminating
-    return (
-        ns_of(status.startTime) + _FIRST_POD_NS
-        if wants_pod and status.startTime.seconds and not has_had_pod
-        else 0
-    )
+    # With these, the status does not count each failed pod.
+    hides_pods = job.spec.HasField("podFailurePolicy") or job.spec.HasField("backoffLimitPerIndex")
+    if not wants_pod or not status.startTime.seconds or has_had_pod or hides_pods:
+        return 0
+    return ns_of(status.startTime) + _FIRST_POD_NS
 
 
 def _of_running_service(job: batch.Job, pods_per_state: Mapping[int, int]) -> Health:

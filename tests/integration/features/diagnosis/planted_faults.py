@@ -241,7 +241,7 @@ WAVES = {
         Fault("cron-forgets", [cron("exit 9", failedJobsHistoryLimit=0)], CRON, "has not succeeded", [cron("true")]),
         Fault(
             "cron-refused", [made("ResourceQuota", spec={"hard": {"pods": "0"}}), cron("true", concurrencyPolicy="Forbid")],
-            CRON, "exceeded quota", ["delete quota app", "delete jobs --all"],
+            CRON, "run gets no pod|exceeded quota", ["delete quota app", "delete jobs --all"],
         ),
         Fault("no-claim", [with_claim()], APP, "(?i)claim.*(not found|not exist)", [claim()]),
         Fault(

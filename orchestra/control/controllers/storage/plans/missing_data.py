@@ -46,7 +46,7 @@ def lost_volume_text(
     has_node = node_exists(node)
     if has_node:
         why = f"{volume.metadata.annotations[FAILURE].partition(': ')[0]} on node {node}"
-        step = "mount its disk or put the folder back"
+        step = "mount its disk or put the folder back, and restart any pod that still runs with it"
     else:
         why = f"it was on node {node}, which no longer exists"
         step = f"let node {node} join again"

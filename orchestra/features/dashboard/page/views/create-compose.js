@@ -35,6 +35,9 @@ const NO_SETTINGS = JSON.stringify({ env: "", name: "", namespace: "" });
  */
 let lastDeployed;
 
+/** The page has chosen this project's own namespace by itself, so the next project does not follow it there. */
+let ownNamespace = "";
+
 /**
  * @param {Note[]} notes
  * @param {(line: number) => void} goTo
@@ -103,7 +106,8 @@ export function ComposeTab() {
   const settings = JSON.parse(settingsText);
   /** @param {Partial<typeof settings>} fields */
   const change = (fields) => setSettingsText(JSON.stringify({ ...settings, ...fields }));
-  const chosen = route.use().namespace;
+  const shownNamespace = route.use().namespace;
+  const chosen = shownNamespace === ownNamespace ? "" : shownNamespace;
   const [removesOrphans, setRemovesOrphans] = useState(false);
   // The choice to start empty holds only for the texts for which it was made.
   const [emptyStartOf, setEmptyStartOf] = useState("");
@@ -146,6 +150,7 @@ export function ComposeTab() {
       await carryOut(await confirmPlan({ ...request, images }, shown, report), report);
       const kept = JSON.stringify({ ...settings, namespace: request.namespace });
       lastDeployed = { project: shown.project, text, settings: kept };
+      if (!request.namespace) ownNamespace = shown.namespace;
       setText();
       setSettingsText();
       if (route.value.parts[1] === "compose") location.assign(href([], { namespace: shown.namespace }));

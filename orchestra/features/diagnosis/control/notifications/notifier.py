@@ -6,8 +6,7 @@ repeated if its leader dies before it has recorded the delivery.
 
 import asyncio
 import itertools
-from collections import deque
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -43,8 +42,7 @@ _KEY_PREFIX: Final = b"/orchestra/notifications/"
 _SAVE_RETRY_SECONDS: Final = 10
 _RETRY_SECONDS_MIN: Final = 2
 _RETRY_SECONDS_MAX: Final = 300
-_OWED_MAX: Final = 20
-_OWED_ATTEMPTS_MAX: Final = 12
+_OWED_SECONDS: Final = 3600
 _numbers: Final = itertools.count()
 
 
@@ -211,10 +209,9 @@ def _problem_id(secret: str) -> str:
 
 class _Owed(NamedTuple):
     message: Message
-    recipients: Sequence[int]
-    # The Unix time of the next attempt.
-    due: int
-    attempts: int = 1
+    recipients: set[int]
+    # The Unix time after which it is given up.
+    until: int
 
 
 class Channel:
@@ -243,7 +240,8 @@ class Channel:
         self.is_invalid = False
         self._pause_seconds = 0.0
         # The messages that only some recipients have got, the oldest first. They are not stored.
-        self._owed: deque[_Owed] = deque(maxlen=_OWED_MAX)
+        self._owed: list[_Owed] = []
+        self._retry_at = 0
 
     def _now(self) -> int:
         return self._clock.wall_ns() // NS_PER_SECOND
@@ -280,29 +278,40 @@ class Channel:
         is_failing = self.state.failure and not self.state.is_partial
         batch = self.state.tracker.due(self.timing, self._now()) if is_tested else None
         if batch is not None:
+            await self._send_owed()
             message = message_of(batch, destination.title, self._now(), self._is_deleted)
             failure = await send_message(destination.url, message)
             if failure is None or failure.is_partial:
                 self.state.tracker.delivered(batch, self._now())
-            if failure is not None and failure.is_partial:
-                self._owed.append(_Owed(message, failure.missed, self._now() + _RETRY_SECONDS_MAX))
+                self._owe(message, set(failure.missed if failure else ()))
             self._record(failure)
-        elif self._owed and self._owed[0].due <= self._now():
-            await self._send_owed(self._owed.popleft())
+        elif is_tested and self._owed and self._retry_at <= self._now():
+            if await self._send_owed():
+                self._record(None)
         # Only a success clears a failure, so a test replaces a failed message that has been muted since.
         elif not is_tested or (is_failing and not self.state.tracker.waiting):
             message = greeting(destination.title, destination.after_seconds)
             self._record(await send_message(destination.url, message))
 
-    async def _send_owed(self, owed: _Owed) -> None:
-        failure = await send_message(self.destination.url, owed.message, owed.recipients)
-        if failure is not None and owed.attempts < _OWED_ATTEMPTS_MAX:
-            due = self._now() + _RETRY_SECONDS_MAX
-            self._owed.appendleft(
-                _Owed(owed.message, failure.missed or owed.recipients, due, owed.attempts + 1)
-            )
-        elif failure is None and not self._owed:
-            self._record(None)
+    def _owe(self, message: Message, missed: set[int]) -> None:
+        # An alert must not arrive after the message that has ended it.
+        for older in self._owed:
+            older.recipients.intersection_update(missed)
+        newest = _Owed(message, missed, self._now() + _OWED_SECONDS)
+        self._owed = [each for each in (*self._owed, newest) if each.recipients]
+
+    async def _send_owed(self) -> bool:
+        """Sends each recipient its messages in order, until one fails. Returns whether all have arrived."""
+        self._retry_at = self._now() + _RETRY_SECONDS_MAX
+        failing: set[int] = set()
+        for owed in self._owed:
+            if recipients := owed.recipients - failing:
+                failure = await send_message(self.destination.url, owed.message, sorted(recipients))
+                if failure is not None:
+                    failing.update(failure.missed or recipients)
+                owed.recipients.intersection_update(failing)
+        self._owed = [each for each in self._owed if each.recipients and self._now() < each.until]
+        return not failing
 
     def _record(self, failure: Failure | None) -> None:
         state = self.state

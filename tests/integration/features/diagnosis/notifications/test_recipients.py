@@ -130,6 +130,35 @@ async def test_the_other_recipients_of_a_mail_get_each_message_once_also_from_th
     assert (mailboxes[4:], state.failure) == (["bob"], "")
 
 
+async def test_a_missed_alert_arrives_before_the_next_one_although_another_recipient_keeps_failing():
+    got, refused = [], {"bob", "zoe"}
+
+    async def answer(request):
+        body = await request.json()
+        if body["topic"] in refused:
+            return web.Response(status=403)
+        got.append((body["topic"], "n1" if "node/n1" in json.dumps(body) else "n2"))
+        return web.Response()
+
+    async with RawTestServer(answer) as server:
+        destination = read_destination({"url": f"ntfy://127.0.0.1:{server.port}/ada/bob/zoe".encode()})
+        state, clock = ChannelState(tested=destination.test), Later()
+        channel = Channel("phones", destination, state, clock, lambda: None, lambda _: False)
+        for name in ("node/n1", "node/n2"):
+            state.tracker.incidents[ProblemKey("", name)] = Incident(
+                Report(Severity.PROBLEM, name, f"{name} is down"),
+                1,
+                confirmed=Severity.PROBLEM,
+                unchanged_seconds=60,
+            )
+            await channel.send_due_message()
+            refused.discard("bob")
+            clock.seconds += 200
+    assert [node for topic, node in got if topic == "bob"] == ["n1", "n2"]
+    assert [node for topic, node in got if topic == "ada"] == ["n1", "n2"]
+    assert "1 of 3 recipients" in state.failure
+
+
 def test_a_stored_failure_of_an_earlier_release_is_not_partial():
     stored = {"tested": "first", "failure": "connection refused", "failing_since": 1, "incidents": []}
     assert not decode_state(json.dumps(stored).encode()).is_partial
