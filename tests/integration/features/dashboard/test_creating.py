@@ -222,9 +222,9 @@ async def test_a_pasted_compose_file_is_deployed(site, image, tmp_path):
             assert await deploy_project(site, page, "blog") == "hello\n"
         assert (await reading.value).ok
 
-        # The next file inherits neither the name nor the variables.
+        # The next file inherits neither the name, the variables nor the namespace.
         plan = page.get_by_role("region", name="Plan")
-        await go(page, "create/compose")
+        await go(page, "create/compose?namespace=blog")
         await expect(page.get_by_label("Variables (.env)")).to_have_value("")
         await button(page, "Edit blog again").click()
         await expect(plan).to_contain_text("Changes the existing project blog, which has web.")

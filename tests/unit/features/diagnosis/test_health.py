@@ -187,3 +187,12 @@ def test_a_pod_that_cannot_mount_a_volume_is_bad_after_seconds():
 def test_the_job_of_a_compose_service_reads_like_a_server(status, pods, state, text):
     job = {"metadata": {"labels": {SERVICE_LABEL: "web"}}, "spec": {"completions": 2}, "status": status}
     assert health.of_workload(decoded(batch.Job, job), pods, now_ns=0)[:2] == (state, text)
+
+
+@pytest.mark.parametrize(
+    ("spec", "is_refused"),
+    [({}, True), ({"backoffLimitPerIndex": 3}, False), ({"podFailurePolicy": {"rules": []}}, False)],
+)
+def test_a_job_without_pods_is_refused_only_if_its_status_would_count_them(spec, is_refused):
+    job = decoded(batch.Job, {"spec": {"parallelism": 1, **spec}, "status": {"startTime": BEGAN}})
+    assert (health.of_workload(job, {}, now_ns=BEGAN_NS + 3600 * NS_PER_SECOND).state == BAD) == is_refused

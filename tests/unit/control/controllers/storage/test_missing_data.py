@@ -110,6 +110,22 @@ async def test_a_missing_folder_names_the_kept_copy_and_the_backup_before_starti
     assert START_EMPTY not in (await world.objects.get(*CLAIM)).metadata.annotations
 
 
+async def test_starting_empty_replaces_a_pod_that_runs_with_the_lost_folder(world: World) -> None:
+    name = await provided_claim(world)
+    deployment = deployment_of(1)
+    source = deployment.spec.template.spec.volumes[0].volumeSource
+    source.Clear()
+    source.persistentVolumeClaim.claimName = "data"
+    await world.objects.create(deployment)
+    await world.rolled_out("db")
+    (pod,) = world.active()
+    await annotate(world, name, {FAILURE: f"/volumes/data{FOLDER_IS_MISSING}"})
+    await finding(world)
+    assert world.active() == [pod]
+    await start_empty(world)
+    await world.gone(POD, "default", pod.metadata.name)
+
+
 async def test_the_wait_for_a_deleted_node_ends_when_it_joins_or_on_another_node(world: World) -> None:
     name = await provided_claim(world)
     await world.objects.delete(NODE, "", "n1")
