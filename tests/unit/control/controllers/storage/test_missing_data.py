@@ -113,6 +113,7 @@ async def test_a_missing_folder_names_the_kept_copy_and_the_backup_before_starti
 async def test_starting_empty_replaces_a_pod_that_runs_with_the_lost_folder(world: World) -> None:
     name = await provided_claim(world)
     deployment = deployment_of(1)
+    deployment.spec.template.spec.nodeName = "n1"
     source = deployment.spec.template.spec.volumes[0].volumeSource
     source.Clear()
     source.persistentVolumeClaim.claimName = "data"
@@ -124,6 +125,7 @@ async def test_starting_empty_replaces_a_pod_that_runs_with_the_lost_folder(worl
     assert world.active() == [pod]
     await start_empty(world)
     await world.gone(POD, "default", pod.metadata.name)
+    assert volumes.node_of(await world.objects.get(PERSISTENT_VOLUME, "", name)) == "n1"
 
 
 async def test_the_wait_for_a_deleted_node_ends_when_it_joins_or_on_another_node(world: World) -> None:
