@@ -46,6 +46,7 @@ _ANNOTATION_NAMES: Final = {
         "link-secret",
         "mirror",
         "mirror-nodes",
+        "missing-copies",
         "moved-to-class",
         "no-failover",
         "overwritten-on",

@@ -74,7 +74,7 @@ def test_a_stopped_service_is_idle_and_so_is_its_replacement():
     assert list_containers([replacement])[0].is_held
     assert project.releases(replacement)
     assert health.of_pod(project.pods["db"], 10**18) == health.Health(IDLE, "Stopped")
-    assert health.of_workload(project.jobs["db"], {IDLE: 1}) == health.Health(IDLE, "Stopped")
+    assert health.of_workload(project.jobs["db"], {IDLE: 1}, 10**18) == health.Health(IDLE, "Stopped")
     assert not dumping_pods([project.pods["db"]])
     project.start("db", ())
     assert dumping_pods([project.pods["db"]])
