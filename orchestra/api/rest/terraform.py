@@ -24,11 +24,13 @@ _WORKLOAD_ANNOTATIONS: Final = ("asleep", "exempt-settings", *_EXPOSURE)
 # of Orchestra's own, whose meaning does not matter here.
 _ANNOTATION_NAMES: Final = {
     "APIService": ("namespaced-resources",),
-    **dict.fromkeys(("CronJob", "DaemonSet", "Job"), ("exempt-settings", *_EXPOSURE)),
+    "CronJob": ("exempt-settings", "rescheduled", *_EXPOSURE),
+    "DaemonSet": ("exempt-settings", *_EXPOSURE),
     **dict.fromkeys(("GRPCRoute", "HTTPRoute", "Service", "TCPRoute", "TLSRoute"), _EXPOSURE),
     "Deployment": _WORKLOAD_ANNOTATIONS,
     "Gateway": ("certificate-status", "exposure"),
     "Ingress": ("certificate-status", *_EXPOSURE),
+    "Job": ("exempt-settings", "previous-run", *_EXPOSURE),
     "ListenerSet": ("certificate-status",),
     "PersistentVolume": (
         "claim-deleted",

@@ -263,16 +263,6 @@ sections:
         With `"false"`, the pod is never evicted by rebalancing, which spreads running pods over the nodes
         like Kubernetes' descheduler.
       see: how-to/maintenance.md#rebalance
-    orchestra.dev/previous-run:
-      where: Job
-      by: the leader
-      means: The scheduled time of its CronJob's previous run, by which `status` sees that that has not succeeded.
-      see: how-to/doctor.md#what-is-reported
-    orchestra.dev/rescheduled:
-      where: CronJob
-      by: the masters
-      means: When one with `startingDeadlineSeconds` was resumed or got another schedule. `status` expects no earlier run.
-      see: how-to/doctor.md#what-is-reported
     orchestra.dev/replace-interrupted-pods:
       where: Job
       by: you, or `orchestra compose`
@@ -807,6 +797,16 @@ sections:
         The Service's workload has `orchestra.dev/sleep-after`. So nodes watch the Service's traffic, and
         while the workload is scaled to zero, they hold new connections until a pod is ready.
       see: how-to/scale-to-zero.md
+    orchestra.dev/previous-run:
+      where: Job
+      by: the leader
+      means: The scheduled time of its CronJob's previous run, by which `status` sees that that has not succeeded.
+      see: how-to/doctor.md#what-is-reported
+    orchestra.dev/rescheduled:
+      where: CronJob
+      by: the masters
+      means: When one with `startingDeadlineSeconds` was resumed or got another schedule. `status` expects no earlier run.
+      see: how-to/doctor.md#what-is-reported
 - title: Annotations that Orchestra writes on volumes
   form: annotation
   introduction: Do not edit them, except to remove `orchestra.dev/found`.
