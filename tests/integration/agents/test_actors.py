@@ -124,7 +124,7 @@ async def output_of(server: str, *words: str) -> str:
 async def test_an_actor_that_keeps_crashing_is_a_problem_until_it_recovers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    problem = "An actor of the agent keeps crashing on n1 (n1 says: network/health: CancelledError"
+    problem = "node/n1: An actor of the agent keeps crashing: network/health: CancelledError"
     monkeypatch.setattr(supervisor, "HEALTHY_SECONDS", 3600.0)
     async with cluster_of(0) as (cluster, client):
 

@@ -164,7 +164,8 @@ async def test_the_node_and_its_pods_are_not_ready_until_the_spawner_answers(tmp
         unseen = await until(lambda: client.get("pods", "default", "plain"), lambda it: not is_ready(it))
         assert not main_of(unseen).ready
         await until(lambda: client.get("nodes", "", "n1"), lambda it: it.spec.taints and not is_ready(it))
-        assert "n1 is not ready (n1 says: the spawner is stopped" in await output_of(cluster.server, "status")
+        said = await output_of(cluster.server, "status")
+        assert "node/n1: It is not ready: the spawner is stopped" in said, said
 
         os.kill(spawner, signal.SIGCONT)
         await until(lambda: client.get("nodes", "", "n1"), lambda it: is_ready(it) and not it.spec.taints)

@@ -90,7 +90,7 @@ def faults(cluster: SitesCluster, layout: RandomLayout, pod_ips: dict[str, list[
     said = doctor(cluster)
     explained = {
         frozenset(layout.site_of(name).name for name in pair)
-        for pair in re.findall(r"No path between (\w+) and (\w+)", said)
+        for pair in re.findall(r"[Nn]o path between (\w+) and (\w+)", said)
     }
     if explained != broken_sites or (broken_sites and "UDP" not in said):
         found.append(f"no pods connect between {broken_sites}, but doctor says: {said}")
