@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
 from orchestra.objects.volumes.copies import missing_folders, read_copies
@@ -25,17 +26,24 @@ async def check_copies(
 ) -> None:
     """Runs until it is cancelled. A report is repeated until the volume's object agrees with it."""
 
-    def provisioned() -> list[storage.PersistentVolume]:
-        return [each for each in catalog.volumes.values() if volumes.node_of(each)]
-
-    while True:
-        await catalog.wait_for(lambda: catalog.is_current and bool(catalog.volumes))
-        await asyncio.sleep(_INTERVAL_SECONDS)
-        # A disk may hang.
-        for each in await asyncio.to_thread(changed_copies, node, data_dir, provisioned()):
+    async def check(provisioned: list[storage.PersistentVolume]) -> None:
+        for each in await in_daemon_thread(lambda: changed_copies(node, data_dir, provisioned)):
             report(each)
-        for name in await asyncio.to_thread(_without_data, node, data_dir, provisioned()):
+        for name in await in_daemon_thread(lambda: _without_data(node, data_dir, provisioned)):
             on_missing_data(name)
+
+    # Each class's folder has its own check, because its disk may hang.
+    checks: dict[str, asyncio.Task[None]] = {}
+    async with asyncio.TaskGroup() as tasks:
+        while True:
+            await catalog.wait_for(lambda: catalog.is_current and bool(catalog.volumes))
+            await asyncio.sleep(_INTERVAL_SECONDS)
+            checks = {folder: task for folder, task in checks.items() if not task.done()}
+            by_folder: dict[str, list[storage.PersistentVolume]] = {}
+            for volume in filter(volumes.node_of, catalog.volumes.values()):
+                by_folder.setdefault(os.path.dirname(volumes.home_of(volume)), []).append(volume)
+            for folder in by_folder.keys() - checks.keys():
+                checks[folder] = tasks.create_task(check(by_folder[folder]))
 
 
 def _without_data(node: str, data_dir: Path, provisioned: Iterable[storage.PersistentVolume]) -> list[str]:
