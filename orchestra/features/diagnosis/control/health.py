@@ -52,11 +52,14 @@ READY_GRACE_NS: Final = 120 * NS_PER_SECOND
 # Secret for the volume may be created just after the pod.
 MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
 _FIRST_POD_NS: Final = 20 * NS_PER_SECOND
-# A container that keeps crashing is briefly ready. So a ready pod with several restarts is still BAD until
-# this time has passed since the last restart.
-STEADY_NS: Final = 60 * NS_PER_SECOND
+# A container that keeps crashing is ready in between. So a ready pod with several restarts is still BAD until
+# it has run twice as long as before its last crash, within these bounds. The upper one resets its back-off.
+_STEADY_MIN_NS: Final = 60 * NS_PER_SECOND
+_STEADY_MAX_NS: Final = 600 * NS_PER_SECOND
 # The values of the STATUS column of `kubectl get pods` for a pod that is not ready yet, but has no error.
 _STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
+# The statuses of a workload that a user keeps from running.
+SWITCHED_OFF: Final = ("Suspended", "Scaled to zero", "Stopped", "Stopped or paused")
 _NO_CRASH_REASONS: Final = (*UNSEEN_EXIT_REASONS, STOPPED_REASON, RESTARTED_REASON)
 
 
@@ -76,7 +79,7 @@ def unchecked(failure: str) -> Health:
 
 def of_pod(pod: core.Pod, now_ns: int) -> Health:
     """Evaluates a pod. The status is that of `kubectl get pods`, unless that would hide a problem."""
-    status, _, restarts, restarted_ns = summary_of(pod)
+    status, _, restarts, _ = summary_of(pod)
     # Many pods have the same status, so let their results share one string.
     status = sys.intern(status)
     phase = pod.status.phase
@@ -90,9 +93,8 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
         is_stuck = is_pinned(pod) and is_marked_node_lost(pod)
         return Health(BAD, "NodeLost") if is_stuck else Health(LEAVING, status)
     if is_ready(pod):
-        if restarts > 1 and now_ns < restarted_ns + STEADY_NS and _was_last_restarted_by_crash(pod):
-            return Health(BAD, RESTARTING, restarted_ns + STEADY_NS)
-        return Health(WELL, status)
+        steady_ns = _steady_at_ns(pod) if restarts > 1 else 0
+        return Health(BAD, RESTARTING, steady_ns) if now_ns < steady_ns else Health(WELL, status)
     if states.is_idle_on_request(pod):
         is_paused = any(states.state_of(pod, each) == "paused" for each in pod.spec.containers)
         return Health(IDLE, PAUSED_REASON if is_paused else STOPPED_REASON)
@@ -118,10 +120,18 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
     return Health(BUSY, status, due_ns) if now_ns < due_ns else Health(BAD, status)
 
 
-def _was_last_restarted_by_crash(pod: core.Pod) -> bool:
+def _steady_at_ns(pod: core.Pod) -> int:
+    """Returns when a restarted pod no longer counts as crashing, or 0 if its last restart was no crash."""
     statuses = (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
-    exits = (each.lastState.terminated for each in statuses)
-    return max(exits, key=lambda each: ns_of(each.finishedAt)).reason not in _NO_CRASH_REASONS
+    last = max(statuses, key=lambda each: ns_of(each.lastState.terminated.finishedAt))
+    ended = last.lastState.terminated
+    if ended.reason in _NO_CRASH_REASONS:
+        return 0
+    ran_ns = ns_of(ended.finishedAt) - ns_of(ended.startedAt)
+    proof_ns = min(2 * ran_ns, _STEADY_MAX_NS) if ran_ns < _STEADY_MAX_NS else 0
+    # The back-off lies between the crash and the new start.
+    outlasted_ns = ns_of(last.state.running.startedAt) + proof_ns
+    return max(ns_of(ended.finishedAt) + _STEADY_MIN_NS, outlasted_ns)
 
 
 class OomKill(NamedTuple):

@@ -76,6 +76,18 @@ def test_a_pod(checked_pod, seconds, state, status):
     assert health.of_pod(checked_pod, BEGAN_NS + seconds * NS_PER_SECOND)[:2] == (state, status)
 
 
+@pytest.mark.parametrize(("ran", "bad_for"), [(1, 60), (70, 170), (500, 630), (86400, 60)])
+def test_a_pod_that_crashes_slowly_is_bad_until_it_has_outlasted_its_last_run(ran, bad_for):
+    crashed = pod({"ready": True, "restartCount": 2, "lastState": ENDED}, conditions=READY)
+    (status,) = crashed.status.containerStatuses
+    ended = status.lastState.terminated
+    ended.startedAt.seconds = ended.finishedAt.seconds - ran
+    status.state.running.startedAt.seconds = ended.finishedAt.seconds + 30
+    due_ns = BEGAN_NS + bad_for * NS_PER_SECOND
+    assert health.of_pod(crashed, due_ns - 1) == (BAD, "Restarting", due_ns)
+    assert health.of_pod(crashed, due_ns).state == WELL
+
+
 def deployment(wanted, annotations=None, **status):
     whole = dict.fromkeys(("replicas", "updatedReplicas", "availableReplicas"), wanted)
     described = {
