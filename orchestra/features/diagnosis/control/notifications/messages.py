@@ -65,15 +65,11 @@ def greeting(title: str, after_seconds: int) -> Message:
     return Message("info", f"{title}: test message", [text])
 
 
-def message_of(batch: Batch, title: str, now: int, is_deleted: Callable[[ObjectName], bool]) -> Message:
+def message_of(batch: Batch, title: str, now: int, why_idle: Callable[[ObjectName], str]) -> Message:
     first, *others = batch.entries
     about = first.report.name[:120] + (f" and {len(others)} more" if others else "")
     if batch.occasion is Occasion.ENDED:
-        paragraphs = [
-            f"Resolved after {human_duration(each.ended - each.began)}: {each.report.name}"
-            + (" (it was deleted)" if each.report.subject and is_deleted(each.report.subject) else "")
-            for each in batch.entries
-        ]
+        paragraphs = [_recovery(each, why_idle) for each in batch.entries]
         return Message("success", f"{title} resolved: {about}", paragraphs)
     word = "reminder" if batch.occasion is Occasion.LASTS else first.report.severity.name.lower()
     return Message(
@@ -81,6 +77,12 @@ def message_of(batch: Batch, title: str, now: int, is_deleted: Callable[[ObjectN
         f"{title} {word}: {about}",
         [_paragraph(each, now) for each in batch.entries],
     )
+
+
+def _recovery(entry: Entry, why_idle: Callable[[ObjectName], str]) -> str:
+    text = f"Resolved after {human_duration(entry.ended - entry.began)}: {entry.report.name}"
+    why = why_idle(entry.report.subject) if entry.report.subject else ""
+    return f"{text} ({why})" if why else text
 
 
 def _paragraph(entry: Entry, now: int) -> str:

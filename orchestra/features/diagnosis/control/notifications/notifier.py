@@ -22,7 +22,7 @@ from orchestra.features.diagnosis.control.notifications.delivery import send_hea
 from orchestra.features.diagnosis.control.notifications.failures import Failure
 from orchestra.features.diagnosis.control.notifications.messages import Message, greeting, message_of
 from orchestra.features.diagnosis.control.notifications.stored_state import ChannelState, decode_state
-from orchestra.features.diagnosis.control.notifications.survey import take_survey
+from orchestra.features.diagnosis.control.notifications.survey import take_survey, why_idle
 from orchestra.features.diagnosis.control.notifications.tracker import Timing
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
 from orchestra.features.diagnosis.model import notifications as settings
@@ -112,15 +112,11 @@ class Notifier:
                 self._states[name],
                 self._objects.clock,
                 self._unsaved.set,
-                self._is_deleted,
+                partial(why_idle, self._publisher),
             )
             self._channels[name] = channel
             # The task of the channel that it replaces has not ended yet, and keeps its name.
             tasks.start(f"{name}/{channel.number}", channel.run)
-
-    def _is_deleted(self, subject: ObjectName) -> bool:
-        kind = subject.workload
-        return kind is not None and self._publisher.index.find(kind, subject.namespace, subject.name) is None
 
     async def _survey(self, elapsed: float) -> None:
         receivers = {name: it for name, it in self._channels.items() if not it.destination.is_heartbeat}
@@ -224,7 +220,7 @@ class Channel:
         state: ChannelState,
         clock: Clock,
         on_attempt: Callable[[], None],
-        is_deleted: Callable[[ObjectName], bool],
+        why_idle: Callable[[ObjectName], str],
     ) -> None:
         self._name = name
         self.number = next(_numbers)
@@ -232,7 +228,7 @@ class Channel:
         self.state = state
         self._clock = clock
         self._on_attempt = on_attempt
-        self._is_deleted = is_deleted
+        self._why_idle = why_idle
         self.timing = Timing(destination.after_seconds)
         # Set after each survey. The heartbeat waits for it too, and so stops if the surveys do.
         self.surveyed = asyncio.Event()
@@ -279,7 +275,7 @@ class Channel:
         batch = self.state.tracker.due(self.timing, self._now()) if is_tested else None
         if batch is not None:
             await self._send_owed()
-            message = message_of(batch, destination.title, self._now(), self._is_deleted)
+            message = message_of(batch, destination.title, self._now(), self._why_idle)
             failure = await send_message(destination.url, message)
             if failure is None or failure.is_partial:
                 self.state.tracker.delivered(batch, self._now())

@@ -9,6 +9,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.diagnosis.control.formatting import sentence
+from orchestra.features.diagnosis.control.health import SWITCHED_OFF
 from orchestra.features.diagnosis.control.notifications.messages import headline, without_secrets
 from orchestra.features.diagnosis.control.notifications.tracker import Incident, Report
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
@@ -39,6 +40,16 @@ async def take_survey(publisher: OverviewPublisher, mutes: Sequence[Mute]) -> "S
     survey = Survey(publisher, [*failed_checks(guard.failures), *problems])
     await survey.fill(mutes)
     return survey
+
+
+def why_idle(publisher: OverviewPublisher, subject: ObjectName) -> str:
+    """Returns what a user has done to keep a workload from running, or ""."""
+    kind = subject.workload
+    if kind is not None and publisher.index.find(kind, subject.namespace, subject.name) is None:
+        return "it was deleted"
+    entry = publisher.index.applications.by_name.get(subject)
+    status = entry.health.status if entry is not None and entry.health is not None else ""
+    return f"it was {status.lower()}" if status in SWITCHED_OFF else ""
 
 
 class Survey:

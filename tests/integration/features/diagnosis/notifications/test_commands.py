@@ -87,7 +87,7 @@ async def test_destinations_mutes_and_the_heartbeat():
 async def test_a_tested_url_without_a_server_is_invalid_before_a_message_is_due():
     destination = read_destination({"url": b"ntfy://alerts"})
     state = ChannelState(tested=destination.test)
-    channel = Channel("old", destination, state, SystemClock(), lambda: None, lambda _: False)
+    channel = Channel("old", destination, state, SystemClock(), lambda: None, lambda _: "")
     async with asyncio.timeout(60):
         await channel.run()
     assert channel.is_invalid

@@ -101,7 +101,7 @@ async def test_the_other_recipients_of_a_mail_get_each_message_once_also_from_th
         writer.close()
 
     async def survey_twice(state):
-        channel = Channel("mail", destination, state, SystemClock(), lambda: None, lambda _: False)
+        channel = Channel("mail", destination, state, SystemClock(), lambda: None, lambda _: "")
         await channel.send_due_message()
         await channel.send_due_message()
         return decode_state(state.encode())
@@ -116,7 +116,7 @@ async def test_the_other_recipients_of_a_mail_get_each_message_once_also_from_th
             Report(Severity.PROBLEM, "node/n1", "down"), 1, confirmed=Severity.PROBLEM, unchanged_seconds=60
         )
         clock = Later()
-        channel = Channel("mail", destination, state, clock, lambda: None, lambda _: False)
+        channel = Channel("mail", destination, state, clock, lambda: None, lambda _: "")
         await channel.send_due_message()
         assert (await survey_twice(decode_state(state.encode()))).failure == (
             "1 of 3 recipients (b...b@own.test) missed a message: "
@@ -143,7 +143,7 @@ async def test_a_missed_alert_arrives_before_the_next_one_although_another_recip
     async with RawTestServer(answer) as server:
         destination = read_destination({"url": f"ntfy://127.0.0.1:{server.port}/ada/bob/zoe".encode()})
         state, clock = ChannelState(tested=destination.test), Later()
-        channel = Channel("phones", destination, state, clock, lambda: None, lambda _: False)
+        channel = Channel("phones", destination, state, clock, lambda: None, lambda _: "")
         for name in ("node/n1", "node/n2"):
             state.tracker.incidents[ProblemKey("", name)] = Incident(
                 Report(Severity.PROBLEM, name, f"{name} is down"),

@@ -3,7 +3,7 @@
 import asyncio
 import time
 
-from orchestra.features.diagnosis.control.notifications.survey import REPORTS_MAX, take_survey
+from orchestra.features.diagnosis.control.notifications.survey import REPORTS_MAX, take_survey, why_idle
 from orchestra.features.diagnosis.control.notifications.tracker import Incident, ProblemKey, Report, Severity
 from orchestra.features.diagnosis.model.notifications import Mute
 from orchestra.objects.kinds import CRON_JOB, NODE, PERSISTENT_VOLUME, POD, STORAGE_CLASS
@@ -91,6 +91,9 @@ async def test_a_cron_job_recovers_by_a_success_and_not_by_the_deletion_of_its_f
     def succeed(cron_job):
         cron_job.status.lastSuccessfulTime.seconds = int(time.time())
 
+    def suspend(cron_job):
+        cron_job.spec.suspend = True
+
     async with running() as cluster:
         made = CRON_JOB.message(
             metadata={"namespace": "default", "name": "c"}, spec={"schedule": "@every 480000h"}
@@ -107,6 +110,10 @@ async def test_a_cron_job_recovers_by_a_success_and_not_by_the_deletion_of_its_f
         assert (await survey_of(cluster)).may_last(*known, steady_seconds=600)
         await cluster.objects.mutate(CRON_JOB, "default", "c", succeed, subresource="status")
         assert not (await survey_of(cluster)).may_last(*known, steady_seconds=600)
+        assert why_idle(cluster.term.publisher, report.subject) == ""
+        await cluster.objects.mutate(CRON_JOB, "default", "c", suspend)
+        await survey_of(cluster)
+        assert why_idle(cluster.term.publisher, report.subject) == "it was suspended"
 
 
 async def test_the_disk_of_a_storage_class_fills_and_recovers():
