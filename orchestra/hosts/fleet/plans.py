@@ -91,7 +91,7 @@ class Installation:
 class ListedMaster(NamedTuple):
     """A master as `orchestra member list` shows it."""
 
-    # "started" if the master runs and the masters' Raft leader reaches it.
+    # "started", "unstarted", "unreachable", or a condition such as "DiskFull".
     status: str
     # Its Raft state, such as "leader", "follower" or "learner". This is unrelated to a host's roles.
     role: str
@@ -99,9 +99,14 @@ class ListedMaster(NamedTuple):
     address: str = ""
 
     @property
+    def is_working(self) -> bool:
+        """Whether the master runs and the leader reaches it. One slow sync shows for a minute."""
+        return self.status in ("started", "SlowDisk")
+
+    @property
     def is_healthy(self) -> bool:
-        """Whether the master runs and votes, so that it counts towards a majority."""
-        return self.status == "started" and self.role != "learner"
+        """Whether the master works and votes, so that it counts towards a majority."""
+        return self.is_working and self.role != "learner"
 
 
 def target_and_port(host: InventoryHost) -> tuple[str, int]:

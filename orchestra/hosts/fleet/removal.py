@@ -171,7 +171,7 @@ async def remove_unlisted(
 ) -> None:
     """Takes a lost machine that is not among the fleet's hosts out of the cluster. Raises: OrchestraError."""
     cluster = fleet.cluster
-    is_master_running = machine.member is not None and machine.member.status == "started"
+    is_master_running = machine.member is not None and machine.member.is_working
     if is_master_running or (machine.node is not None and await cluster.is_connected(name)):
         raise OrchestraError(
             f"{name} runs, but is not in this computer's fleet: add it first, with `orchestra fleet add`"

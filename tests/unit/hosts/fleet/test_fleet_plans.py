@@ -100,6 +100,13 @@ def test_masters_stop_last_and_never_two():
     assert [plans.masters_blocking_stop(name, members) for name in "abcn"] == [["c"], ["c"], [], []]
 
 
+def test_a_master_with_a_slow_disk_counts_towards_the_majority():
+    members = {"a": ListedMaster("SlowDisk", "leader"), "b": ListedMaster("started", "follower")}
+    assert plans.masters_blocking_stop("b", members) == []
+    members["c"] = ListedMaster("unreachable", "follower")
+    assert plans.masters_blocking_stop("a", members) == ["c"]
+
+
 def test_one_address_behind_two_jump_hosts_is_two_hosts():
     hosts = [InventoryHost("10.0.0.2", ssh_options=("-J", gate)) for gate in ("a", "b")]
     assert (
