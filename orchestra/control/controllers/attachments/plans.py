@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.plans.pods import is_deleting, is_finished
+from orchestra.control.controllers.plans.pods import has_running_container, is_deleting, is_finished
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.fencing import safe_after_ns
 from orchestra.objects.times import ns_of
@@ -110,13 +110,7 @@ def wants_volumes(pod: core.Pod) -> bool:
         return False
     if not is_deleting(pod):
         return True
-    status = pod.status
-    containers = (
-        *status.initContainerStatuses,
-        *status.containerStatuses,
-        *status.ephemeralContainerStatuses,
-    )
-    return any(each.state.HasField("running") for each in containers)
+    return has_running_container(pod)
 
 
 def plan_volume(observed: VolumeObserved, now_ns: int, wall_ns: int) -> VolumePlan:

@@ -96,6 +96,17 @@ def is_active(pod: core.Pod) -> bool:
     return not is_finished(pod) and not is_deleting(pod)
 
 
+def has_running_container(pod: core.Pod) -> bool:
+    """The phase does not tell: it stays Running while the containers wait to restart."""
+    status = pod.status
+    containers = (
+        *status.initContainerStatuses,
+        *status.containerStatuses,
+        *status.ephemeralContainerStatuses,
+    )
+    return any(each.state.HasField("running") for each in containers)
+
+
 def ready_since_ns(pod: core.Pod) -> int | None:
     """Returns when the pod became ready, in Unix nanoseconds. None if it is unready or has no such time."""
     ready = condition(pod, "Ready")

@@ -21,7 +21,7 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.control.controllers.plans.ownership import controller_of
-from orchestra.control.controllers.plans.pods import is_active, is_finished
+from orchestra.control.controllers.plans.pods import has_running_container, is_active, is_finished
 from orchestra.control.controllers.storage.plans import missing_data as plans
 from orchestra.control.controllers.storage.plans.data_placement import NodeData, new_nodes
 from orchestra.informers import BY_NODE, Informer, latest
@@ -203,15 +203,19 @@ class MissingDataReconciler:
         if not node:
             self._recorder.record(claim, "Warning", "DataMissing", "no ready node can run the claim's pods")
             return False
+        # These would keep the lost folder. They go first, because no later pass would know of them.
+        running = [each for each in pods if each.spec.nodeName == node and has_running_container(each)]
+        if why := self._caches.why_pods_must_stay(running):
+            self._recorder.record(claim, "Warning", "DataMissing", f"starting empty waits: {why}")
+            return False
+        for pod in running:
+            await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         await self._change_volume(lost, partial(plans.provide_again, node=node))
         # A pinned pod outlasts its Node, to protect data that the claim has now left.
         for pod in (each for each in pods if each.spec.nodeName == former != node):
             options = delete_options(pod)
             options.gracePeriodSeconds = 0
             await unless_gone(self._objects.delete(POD, *key_of(pod), options))
-        # A running pod would keep the lost folder, and its writes would miss the new one.
-        for pod in (each for each in pods if each.spec.nodeName == node and each.status.phase == "Running"):
-            await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         return True
 
     async def _change_volume(

@@ -401,7 +401,8 @@ COMMANDS = (
             Command(
                 "volume start-empty",
                 "Let the pods of a claim or a host folder start without the data for which they wait. It "
-                "deletes no files, but a replica of the claim is overwritten with its next copy.",
+                "deletes no files, but a replica of the claim is overwritten with its next copy. Pods that "
+                "still run with the claim's lost folder are deleted.",
                 "CLAIM|PATH",
                 (),
                 "orchestra volume start-empty ./data -n blog",

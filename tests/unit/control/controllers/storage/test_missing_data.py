@@ -4,6 +4,8 @@ import asyncio
 from dataclasses import replace
 from functools import partial
 
+import pytest
+
 from orchestra.apiserver.recorder import EventRecorder
 from orchestra.control.agents.reports.host_folders import FolderReportWriter
 from orchestra.control.controllers.storage.plans.claims import new_volume
@@ -110,22 +112,49 @@ async def test_a_missing_folder_names_the_kept_copy_and_the_backup_before_starti
     assert START_EMPTY not in (await world.objects.get(*CLAIM)).metadata.annotations
 
 
-async def test_starting_empty_replaces_a_pod_that_runs_with_the_lost_folder(world: World) -> None:
+async def pod_with_lost_folder(world: World, state: str, *other_claims: str) -> core.Pod:
     name = await provided_claim(world)
     deployment = deployment_of(1)
-    deployment.spec.template.spec.nodeName = "n1"
-    source = deployment.spec.template.spec.volumes[0].volumeSource
-    source.Clear()
-    source.persistentVolumeClaim.claimName = "data"
+    spec = deployment.spec.template.spec
+    spec.nodeName = "n1"
+    spec.volumes[0].volumeSource.Clear()
+    spec.volumes[0].volumeSource.persistentVolumeClaim.claimName = "data"
+    for other in other_claims:
+        claim = claim_of_size("1Gi")
+        claim.metadata.name = other
+        await world.objects.create(claim)
+        spec.volumes.add(name=other).volumeSource.persistentVolumeClaim.claimName = other
     await world.objects.create(deployment)
     await world.rolled_out("db")
     (pod,) = world.active()
+
+    def set_state(stored: core.Pod) -> None:
+        getattr(stored.status.containerStatuses[0].state, state).SetInParent()
+
+    pod = await world.objects.mutate(POD, "default", pod.metadata.name, set_state, subresource="status")
     await annotate(world, name, {FAILURE: f"/volumes/data{FOLDER_IS_MISSING}"})
     await finding(world)
-    assert world.active() == [pod]
+    return pod
+
+
+@pytest.mark.parametrize(("state", "stays"), [("running", False), ("waiting", True)])
+async def test_starting_empty_replaces_only_a_pod_that_runs_with_the_lost_folder(world, state, stays):
+    pod = await pod_with_lost_folder(world, state)
     await start_empty(world)
-    await world.gone(POD, "default", pod.metadata.name)
-    assert volumes.node_of(await world.objects.get(PERSISTENT_VOLUME, "", name)) == "n1"
+    await world.settle()
+    assert (pod in world.active()) == stays
+    assert len(world.active()) == 1
+
+
+async def test_starting_empty_waits_while_its_pod_keeps_a_deleted_claim(world: World) -> None:
+    pod = await pod_with_lost_folder(world, "running", "other")
+    await world.objects.delete(PERSISTENT_VOLUME_CLAIM, "default", "other")
+    await world.objects.mutate(
+        *CLAIM, lambda it: it.metadata.annotations.update({START_EMPTY: it.metadata.uid})
+    )
+    await asyncio.sleep(60)
+    assert world.active() == [pod]
+    assert missing_data.of_claim(await world.objects.get(*CLAIM))
 
 
 async def test_the_wait_for_a_deleted_node_ends_when_it_joins_or_on_another_node(world: World) -> None:
