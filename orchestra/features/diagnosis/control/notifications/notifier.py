@@ -205,6 +205,8 @@ def _problem_id(secret: str) -> str:
 
 class _Owed(NamedTuple):
     message: Message
+    problems: set[ProblemKey]
+    failure: Failure
     recipients: set[int]
     # The Unix time after which it is given up.
     until: int
@@ -279,8 +281,8 @@ class Channel:
             failure = await send_message(destination.url, message)
             if failure is None or failure.is_partial:
                 self.state.tracker.delivered(batch, self._now())
-                self._owe(message, set(failure.missed if failure else ()))
-            self._record(failure)
+                self._owe(message, {each.key for each in batch.entries}, failure)
+            self._record(failure or next((each.failure for each in self._owed), None))
         elif is_tested and self._owed and self._retry_at <= self._now():
             if await self._send_owed():
                 self._record(None)
@@ -289,12 +291,15 @@ class Channel:
             message = greeting(destination.title, destination.after_seconds)
             self._record(await send_message(destination.url, message))
 
-    def _owe(self, message: Message, missed: set[int]) -> None:
-        # An alert must not arrive after the message that has ended it.
+    def _owe(self, message: Message, problems: set[ProblemKey], failure: Failure | None) -> None:
+        missed = set(failure.missed if failure else ())
         for older in self._owed:
-            older.recipients.intersection_update(missed)
-        newest = _Owed(message, missed, self._now() + _OWED_SECONDS)
-        self._owed = [each for each in (*self._owed, newest) if each.recipients]
+            # An alert must not arrive after the message that has ended it.
+            if older.problems & problems:
+                older.recipients.intersection_update(missed)
+        if failure is not None:
+            self._owed.append(_Owed(message, problems, failure, missed, self._now() + _OWED_SECONDS))
+        self._owed = [each for each in self._owed if each.recipients]
 
     async def _send_owed(self) -> bool:
         """Sends each recipient its messages in order, until one fails. Returns whether all have arrived."""

@@ -159,6 +159,33 @@ async def test_a_missed_alert_arrives_before_the_next_one_although_another_recip
     assert "1 of 3 recipients" in state.failure
 
 
+async def test_a_missed_alert_stays_owed_when_one_about_another_problem_arrives():
+    got, refused = [], {("bob", "n1")}
+
+    async def answer(request):
+        body = await request.json()
+        delivery = body["topic"], "n1" if "node/n1" in json.dumps(body) else "n2"
+        if delivery in refused:
+            return web.Response(status=403)
+        got.append(delivery)
+        return web.Response()
+
+    async with RawTestServer(answer) as server:
+        destination = read_destination({"url": f"ntfy://127.0.0.1:{server.port}/ada/bob".encode()})
+        state, clock = ChannelState(tested=destination.test), Later()
+        channel = Channel("phones", destination, state, clock, lambda: None, lambda _: "")
+        for name in ("node/n1", "node/n2"):
+            report = Report(Severity.PROBLEM, name, f"{name} is down")
+            incident = Incident(report, 1, confirmed=Severity.PROBLEM, unchanged_seconds=60)
+            state.tracker.incidents[ProblemKey("", name)] = incident
+            await channel.send_due_message()
+        assert "1 of 2 recipients" in state.failure
+        refused.clear()
+        clock.seconds = 300
+        await channel.send_due_message()
+    assert ([node for topic, node in got if topic == "bob"], state.failure) == (["n2", "n1"], "")
+
+
 def test_a_stored_failure_of_an_earlier_release_is_not_partial():
     stored = {"tested": "first", "failure": "connection refused", "failing_since": 1, "incidents": []}
     assert not decode_state(json.dumps(stored).encode()).is_partial
