@@ -50,12 +50,16 @@ def may_run_pods(job: batch.Job) -> bool:
     return finished_condition(job) is None and not job.metadata.HasField("deletionTimestamp")
 
 
+def may_ignore_failures(job: batch.Job) -> bool:
+    return any(rule.action == "Ignore" for rule in job.spec.podFailurePolicy.rules)
+
+
 def runs_once(job: batch.Job) -> bool:
     """Whether the Job does not replace a pod that is evicted."""
     spec = job.spec
     retries = spec.backoffLimitPerIndex if spec.HasField("backoffLimitPerIndex") else spec.backoffLimit
-    may_ignore = any(rule.action == "Ignore" for rule in spec.podFailurePolicy.rules)
-    return not (retries or may_ignore or job.metadata.annotations.get(REPLACE_INTERRUPTED) == "true")
+    replaces_interrupted = job.metadata.annotations.get(REPLACE_INTERRUPTED) == "true"
+    return not (retries or may_ignore_failures(job) or replaces_interrupted)
 
 
 def is_indexed(spec: batch.JobSpec) -> bool:

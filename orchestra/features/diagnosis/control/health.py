@@ -128,7 +128,9 @@ def _steady_at_ns(pod: core.Pod) -> int:
     if ended.reason in _NO_CRASH_REASONS:
         return 0
     ran_ns = ns_of(ended.finishedAt) - ns_of(ended.startedAt)
-    proof_ns = min(2 * ran_ns, _STEADY_MAX_NS) if ran_ns < _STEADY_MAX_NS else 0
+    # An earlier restart may have been a reboot.
+    is_looping = last.restartCount > 2 and ran_ns < _STEADY_MAX_NS
+    proof_ns = min(2 * ran_ns, _STEADY_MAX_NS) if is_looping else 0
     # The back-off lies between the crash and the new start.
     outlasted_ns = ns_of(last.state.running.startedAt) + proof_ns
     return max(ns_of(ended.finishedAt) + _STEADY_MIN_NS, outlasted_ns)
@@ -264,7 +266,7 @@ def _pod_deadline_ns(job: batch.Job) -> int:
     wants_pod = job.spec.parallelism and not job.spec.suspend and jobs.finished_condition(job) is None
     has_had_pod = status.active or status.succeeded or status.failed or status.terminating
     # With these, the status does not count each failed pod.
-    hides_pods = job.spec.HasField("podFailurePolicy") or job.spec.HasField("backoffLimitPerIndex")
+    hides_pods = jobs.may_ignore_failures(job) or job.spec.HasField("backoffLimitPerIndex")
     if not wants_pod or not status.startTime.seconds or has_had_pod or hides_pods:
         return 0
     return ns_of(status.startTime) + _FIRST_POD_NS

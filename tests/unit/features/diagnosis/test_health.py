@@ -76,9 +76,11 @@ def test_a_pod(checked_pod, seconds, state, status):
     assert health.of_pod(checked_pod, BEGAN_NS + seconds * NS_PER_SECOND)[:2] == (state, status)
 
 
-@pytest.mark.parametrize(("ran", "bad_for"), [(1, 60), (70, 170), (500, 630), (86400, 60)])
-def test_a_pod_that_crashes_slowly_is_bad_until_it_has_outlasted_its_last_run(ran, bad_for):
-    crashed = pod({"ready": True, "restartCount": 2, "lastState": ENDED}, conditions=READY)
+@pytest.mark.parametrize(
+    ("restarts", "ran", "bad_for"), [(3, 1, 60), (3, 70, 170), (3, 500, 630), (3, 86400, 60), (2, 70, 60)]
+)
+def test_a_pod_that_crashes_slowly_is_bad_until_it_has_outlasted_its_last_run(restarts, ran, bad_for):
+    crashed = pod({"ready": True, "restartCount": restarts, "lastState": ENDED}, conditions=READY)
     (status,) = crashed.status.containerStatuses
     ended = status.lastState.terminated
     ended.startedAt.seconds = ended.finishedAt.seconds - ran
@@ -203,7 +205,12 @@ def test_the_job_of_a_compose_service_reads_like_a_server(status, pods, state, t
 
 @pytest.mark.parametrize(
     ("spec", "is_refused"),
-    [({}, True), ({"backoffLimitPerIndex": 3}, False), ({"podFailurePolicy": {"rules": []}}, False)],
+    [
+        ({}, True),
+        ({"backoffLimitPerIndex": 3}, False),
+        ({"podFailurePolicy": {"rules": [{"action": "Ignore"}]}}, False),
+        ({"podFailurePolicy": {"rules": [{"action": "FailJob"}]}}, True),
+    ],
 )
 def test_a_job_without_pods_is_refused_only_if_its_status_would_count_them(spec, is_refused):
     job = decoded(batch.Job, {"spec": {"parallelism": 1, **spec}, "status": {"startTime": BEGAN}})
