@@ -35,8 +35,8 @@ const NO_SETTINGS = JSON.stringify({ env: "", name: "", namespace: "" });
  */
 let lastDeployed;
 
-/** The page has chosen this project's own namespace by itself, so the next project does not follow it there. */
-let ownNamespace = "";
+/** Stores a namespace that the page has chosen for a project, so that the next one does not follow it there. */
+const OWN_NAMESPACE_KEY = "compose-own-namespace";
 
 /**
  * @param {Note[]} notes
@@ -107,7 +107,7 @@ export function ComposeTab() {
   /** @param {Partial<typeof settings>} fields */
   const change = (fields) => setSettingsText(JSON.stringify({ ...settings, ...fields }));
   const shownNamespace = route.use().namespace;
-  const chosen = shownNamespace === ownNamespace ? "" : shownNamespace;
+  const chosen = shownNamespace === sessionStorage.getItem(OWN_NAMESPACE_KEY) ? "" : shownNamespace;
   const [removesOrphans, setRemovesOrphans] = useState(false);
   // The choice to start empty holds only for the texts for which it was made.
   const [emptyStartOf, setEmptyStartOf] = useState("");
@@ -150,7 +150,7 @@ export function ComposeTab() {
       await carryOut(await confirmPlan({ ...request, images }, shown, report), report);
       const kept = JSON.stringify({ ...settings, namespace: request.namespace });
       lastDeployed = { project: shown.project, text, settings: kept };
-      if (!request.namespace) ownNamespace = shown.namespace;
+      if (!request.namespace) sessionStorage.setItem(OWN_NAMESPACE_KEY, shown.namespace);
       setText();
       setSettingsText();
       if (route.value.parts[1] === "compose") location.assign(href([], { namespace: shown.namespace }));
