@@ -39,6 +39,8 @@ spec:
     metadata: {labels: {app: caller}}
     spec:
       terminationGracePeriodSeconds: 1
+      # The last release answers names in its agent, whose restart may outlast two attempts on a busy machine.
+      dnsConfig: {options: [{name: attempts, value: "5"}]}
       containers:
       - name: caller
         command:

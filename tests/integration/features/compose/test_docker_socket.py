@@ -126,14 +126,14 @@ async def shop(site, edge):
     return folder
 
 
-def routed(host):
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", 8031, timeout=2)) as connection:
+def routed(host, seconds=DEADLINE_SECONDS):
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", 8031, timeout=seconds)) as connection:
         connection.request("GET", "/", headers={"Host": host})
         return connection.getresponse().read().decode()
 
 
 async def until_routed(host, text):
-    await until(lambda: asyncio.to_thread(routed, host), lambda found: found == text, retry_on=FAILURES)
+    await until(lambda: asyncio.to_thread(routed, host, 2), lambda found: found == text, retry_on=FAILURES)
 
 
 class Api:
