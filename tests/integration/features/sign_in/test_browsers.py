@@ -105,7 +105,8 @@ async def test_the_dashboard_acts_as_the_providers_user(site):
         await expect_text(page, "watched")
 
         # After a sign-out the provider asks again, and another user gets other rights.
-        await button(page, "Sign out").click()
+        async with page.expect_event("load"):
+            await button(page, "Sign out").click()
         await site.open_provider_from_dashboard(page, "#/?namespace=default")
         await log_in(page, "bob")
         await expect_text(page, "bob@example.com")
