@@ -7,6 +7,7 @@ import pytest
 from scripts.installer.programs import ROOT
 from scripts.virtual.guest_command import run_in_guest
 from tests.integration.kernel.marks import ON_KERNEL
+from tests.variants import exhaustive_except
 
 pytestmark = ON_KERNEL
 
@@ -29,7 +30,8 @@ _SELECTIONS = {
 }
 
 
-@pytest.mark.parametrize("subject", _SELECTIONS)
+# In CI, the mission runs on the machine's own kernel, and test_machines.py serves an application on this one.
+@pytest.mark.parametrize("subject", exhaustive_except(["limits-pause-resize"], list(_SELECTIONS)))
 def test_it_holds_under_cgroup_v2(subject, tmp_path, monkeypatch):
     monkeypatch.chdir(ROOT)
     # With CI set, a skipped test fails the run.
