@@ -330,10 +330,11 @@ class Member:
         conditions: dict[int, MemberCondition] = {}
         for follower in self.core.progress():
             missing_entries = self.core.last_index - follower.match
-            if follower.is_healthy and follower.node in slow_disks:
-                conditions[follower.node] = slow_disk_condition(slow_disks[follower.node])
-            elif follower.is_healthy and missing_entries > CAUGHT_UP_ENTRIES:
+            # The lag comes first, because `fleet` counts a master that only has a slow disk as healthy.
+            if follower.is_healthy and missing_entries > CAUGHT_UP_ENTRIES:
                 conditions[follower.node] = catching_up_condition(missing_entries)
+            elif follower.is_healthy and follower.node in slow_disks:
+                conditions[follower.node] = slow_disk_condition(slow_disks[follower.node])
         return conditions
 
     def status(self) -> MemberStatus:

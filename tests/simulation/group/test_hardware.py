@@ -12,7 +12,7 @@ import pytest
 
 from orchestra.store.kv.contract import NoSpace, StoreUnavailable
 from orchestra.store.mvcc.model import Put, Range, Txn
-from orchestra.store.replication.health import DISK_FULL, DISK_HANGS, SLOW_DISK
+from orchestra.store.replication.health import CATCHING_UP, DISK_FULL, DISK_HANGS, SLOW_DISK
 from orchestra.store.replication.member import Member
 from tests.seeds import seeds
 from tests.simulation.group.failover import quiet, world_of
@@ -102,6 +102,27 @@ def test_slow_disks_make_writes_slow_and_nothing_else(seed: int, share: float) -
         assert [each.reason for each in member_of(leader).lagging_followers().values()] == [SLOW_DISK] * 2
 
     play(scene, seed)
+
+
+def test_a_slow_disk_does_not_hide_that_its_member_is_far_behind() -> None:
+    async def scene(world: World) -> None:
+        leader = await quiet(world)
+        next(node for node in world.up() if node is not leader).disk.slow_share = 1.0
+
+        async def wait_for(reason: str) -> None:
+            for _ in range(200):
+                await asyncio.sleep(0.05)
+                if [each.reason for each in member_of(leader).lagging_followers().values()] == [reason]:
+                    return
+            pytest.fail(f"no follower is reported as {reason}")
+
+        Caller(world, leader, write)
+        await wait_for(SLOW_DISK)
+        for _ in range(50):
+            Caller(world, leader, write, pause=0.001)
+        await wait_for(CATCHING_UP)
+
+    play(scene, 1)
 
 
 @pytest.mark.parametrize("leads", [True, False])
