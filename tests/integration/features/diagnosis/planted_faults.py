@@ -154,7 +154,9 @@ def unblock_backups(site):
 
 async def kill_follower(site):
     leader = await site.cluster.leader()
-    site.dead_master = next(each for each in site.cluster.masters.values() if each is not leader)
+    # The browser visits the first master.
+    _, *others = site.cluster.masters.values()
+    site.dead_master = next(each for each in others if each is not leader)
     site.cluster.kill(site.dead_master)
 
 
