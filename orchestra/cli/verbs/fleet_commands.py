@@ -225,7 +225,8 @@ def _health_cells(
         master = member.role if member.status == "started" else member.status
     if node is not None:
         agent = "Ready" if is_ready(node) else "NotReady"
-    is_healthy = {master, agent} <= {"leader", "follower", "Ready", "<none>"}
+    is_master_healthy = MASTER not in roles if member is None else member.is_healthy
+    is_healthy = is_master_healthy and agent in ("Ready", "<none>")
     if node is not None and node.spec.unschedulable:
         agent += ",SchedulingDisabled"
     return master, agent, is_healthy

@@ -100,7 +100,7 @@ class ListedMaster(NamedTuple):
 
     @property
     def is_working(self) -> bool:
-        """Whether the master runs and the leader reaches it. One slow sync shows for a minute."""
+        """Whether the master runs and the leader reaches it."""
         return self.status in ("started", "SlowDisk")
 
     @property

@@ -143,7 +143,7 @@ def catching_up_condition(missing_entries: int) -> MemberCondition:
 def slow_disk_condition(seconds: float) -> MemberCondition:
     """Returns the condition of a member whose slowest recent write of its log took `seconds`."""
     return MemberCondition(
-        SLOW_DISK, f"its disk is slow: a sync of its log took {seconds:.1f} s within the last minute"
+        SLOW_DISK, f"its disk is slow: syncs of its log took up to {seconds:.1f} s within the last minute"
     )
 
 

@@ -81,11 +81,7 @@ class Laptop:
         return said
 
     async def releases(self):
-        # The hosts share one disk with other tests, and a master reports a slow sync for a minute.
-        status = await until(
-            lambda: self.type("orchestra fleet status || echo failed"), lambda said: "SlowDisk" not in said
-        )
-        assert not status.endswith("failed\n"), status
+        status = await self.type("orchestra fleet status")
         rows = [line.split() for line in status.splitlines()[1:]]
         return {row[0]: re.match(r"[\d.]*\d", row[2])[0] for row in rows}
 

@@ -22,6 +22,7 @@ from orchestra.features.diagnosis.control.cluster_index import ClusterIndex
 from orchestra.features.diagnosis.control.history.storage import ClusterHistory
 from orchestra.features.diagnosis.control.route_checks.sockets import SocketCache
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
+from orchestra.features.diagnosis.model.masters import SLOW_DISK
 from orchestra.objects import kinds
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.problems.problem import Problem
@@ -272,6 +273,7 @@ def _masters_of(masters: MastersInfo) -> list[pb.Master]:
 
 
 def _state_of(member: api.ClusterMember) -> pb.State.ValueType:
-    if member.problem or not member.started or (member.HasField("active") and not member.active):
+    has_fault = bool(member.problem) and member.reason != SLOW_DISK
+    if has_fault or not member.started or (member.HasField("active") and not member.active):
         return pb.BAD
     return pb.BUSY if member.learner else pb.WELL

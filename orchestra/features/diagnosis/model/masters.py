@@ -11,12 +11,14 @@ from orchestra.pb import api_v1_pb2 as api
 # Maps the id of each master that answered a direct request to the member list that this master reported.
 Views = Mapping[str, Sequence[api.ClusterMember]]
 
+# A ClusterMember.reason. Unlike the others, it leaves the master working.
+SLOW_DISK: Final = "SlowDisk"
 # The keys are values of ClusterMember.reason.
 _DISK_REMEDIES: Final = {
     "DiskFull": "make room on the disk of its data directory; it recovers by itself",
     "DiskHangs": "check the disk of its data directory, and `dmesg` there",
-    "SlowDisk": "give its data directory a faster disk, or keep other writers off that one",
 }
+_SLOW_DISK_REMEDY: Final = "give its data directory a faster disk, or keep other writers off that one"
 _LINK_REMEDY: Final = "check the firewalls, routes and cables between them"
 
 
@@ -53,9 +55,12 @@ def master_problems(members: Sequence[api.ClusterMember], views: Views) -> Itera
                 yield problem(f"master {name} runs, but does not follow the leader{why}", _LINK_REMEDY)
             else:
                 yield problem(f"master {name} at {member.api_address} does not answer{why}", remedy)
-        elif member.problem:
+        elif member.problem and member.reason != SLOW_DISK:
             remedy = "run `orchestra doctor` as root there"
             yield problem(f"master {name} has a problem: {member.problem}", remedy)
+        elif self_report.reason == SLOW_DISK:
+            cause = f"master {name}: {self_report.problem}"
+            yield Problem(f"master/{name}", Severity.WARNING, cause, _SLOW_DISK_REMEDY)
     voters = sum(not member.learner for member in members)
     if voters and voters % 2 == 0:
         cause = f"{voters} masters tolerate no more failed machines than {voters - 1} would"

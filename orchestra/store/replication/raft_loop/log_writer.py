@@ -28,7 +28,9 @@ from orchestra.store.replication.storage.journal import Journal
 
 # A write that takes this long is slow. etcd warns at the same threshold.
 SLOW_SECONDS: Final = 1.0
-# A disk counts as slow for this long after such a write.
+# A disk is slow while the last SLOW_WINDOW_SECONDS have had this many such writes. Any disk has one now and
+# then, as when another program syncs a large file.
+SLOW_WRITES_MIN: Final = 3
 SLOW_WINDOW_SECONDS: Final = 60.0
 # A disk counts as hanging once the write in progress has taken this long.
 HANGS_SECONDS: Final = 5.0
@@ -90,10 +92,9 @@ class DiskLatency:
         return min(now, self._polled_at + 2 * POLL_SECONDS) - self._began_at
 
     def slowest_recent_seconds(self, now: float) -> float:
-        """Returns the duration of the slowest recent or current write, or 0 if none was slow."""
-        recent = (seconds for ended_at, seconds in self._recent_slow if now - ended_at < SLOW_WINDOW_SECONDS)
-        longest = max((self.current_write_seconds(now), *recent))
-        return longest if longest >= SLOW_SECONDS else 0.0
+        """Returns the duration of the slowest recent write if the disk is slow, and otherwise 0."""
+        recent = [seconds for ended_at, seconds in self._recent_slow if now - ended_at < SLOW_WINDOW_SECONDS]
+        return max(recent) if len(recent) >= SLOW_WRITES_MIN else 0.0
 
 
 class LogWriter:

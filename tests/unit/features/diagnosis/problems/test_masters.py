@@ -3,6 +3,7 @@
 import pytest
 
 from orchestra.features.diagnosis.model.masters import detour_problems, link_problems, master_problems
+from orchestra.objects.problems.problem import Severity
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.replication.health import (
     DISK_FULL,
@@ -36,10 +37,7 @@ def test_a_group_without_a_leader_and_a_master_that_is_away() -> None:
     assert "member remove m2" in away.remedy
 
 
-@pytest.mark.parametrize(
-    "condition",
-    [MemberCondition(DISK_FULL, "no space left"), disk_hangs_condition(7), slow_disk_condition(2)],
-)
+@pytest.mark.parametrize("condition", [MemberCondition(DISK_FULL, "no space left"), disk_hangs_condition(7)])
 def test_a_master_is_believed_about_its_own_disk(condition: MemberCondition) -> None:
     members, own = three(), three()
     members[2].active = False
@@ -47,6 +45,19 @@ def test_a_master_is_believed_about_its_own_disk(condition: MemberCondition) -> 
     (problem,) = master_problems(members, {"2": own})
     assert problem.cause == f"master m2: {condition.problem}"
     assert "disk" in problem.remedy
+
+
+def test_a_slow_disk_is_a_warning_and_hides_no_silence() -> None:
+    members, own = three(), three()
+    slow = slow_disk_condition(2)
+    own[2].reason, own[2].problem = slow.reason, slow.problem
+    for found in (master_problems(own, {}), master_problems(members, {"2": own})):
+        (problem,) = found
+        assert (problem.severity, problem.cause) == (Severity.WARNING, f"master m2: {slow.problem}")
+    members[2].active = False
+    (problem,) = master_problems(members, {"2": own})
+    assert problem.severity is Severity.PROBLEM
+    assert problem.cause == "master m2 runs, but does not follow the leader"
 
 
 def test_a_master_that_runs_behind_a_broken_link_is_not_to_be_started() -> None:
