@@ -341,3 +341,15 @@ async def test_a_deletion_says_whether_it_erases_data(site, page, shop):
             patch = {"spec": {"persistentVolumeReclaimPolicy": policy}}
             await site.client.patch("persistentvolumes", "", volume, patch)
             await check(f"-/PersistentVolumeClaim/{namespace}/data-db-0", f"data-db-0 {words}")
+
+
+async def test_a_new_parameter_does_not_undo_a_step_that_has_just_begun(site):
+    async with site.visit() as page:
+        await page.evaluate(
+            """async () => {
+                const { replaceAddress, withQuery } = await import("./lib/routes.js");
+                location.assign("#/kinds");
+                replaceAddress(withQuery({ namespace: "default" }));
+            }"""
+        )
+        assert await page.evaluate("location.hash") == "#/kinds?namespace=default"

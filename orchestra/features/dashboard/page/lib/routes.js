@@ -81,6 +81,7 @@ export function replaceAddress(address) {
  * @param {Query} changes
  */
 export function withQuery(changes) {
-  const { parts, query } = route.value;
+  // `route` hears of a new address only a moment later.
+  const { parts, query } = current();
   return href(parts.some(Boolean) ? parts : [], { ...Object.fromEntries(query), ...changes });
 }
