@@ -197,15 +197,13 @@ async def _check_copies(parts: AgentParts) -> None:
     catalog = parts.context.volumes
     await catalog.wait_for(lambda: bool(catalog.volumes))
     from orchestra_agent.volumes.persistent_volumes.copy_checks import check_copies
+    from orchestra_agent.volumes.persistent_volumes.data_folders import DataFolders
 
-    settings = parts.context.settings
-    await check_copies(
-        settings.name,
-        settings.data_dir,
-        catalog,
-        parts.session.outbox.report_volume,
-        parts.provisioner.check_again,
-    )
+    name = parts.context.settings.name
+    data_dir = parts.context.settings.data_dir
+    proc_directories = parts.context.runtime.proc_directories
+    folders = DataFolders(name, data_dir, catalog, parts.registry.running_pod, proc_directories)
+    await check_copies(name, data_dir, catalog, parts.session.outbox.report_volume, folders)
 
 
 async def _remove_abandoned_restores(parts: AgentParts) -> None:

@@ -52,6 +52,8 @@ class VolumeCatalog:
         self.host_path_users: dict[str, core.Pod] = {}
         # The real paths of the host folders that are being restored. No pod starts with one.
         self.held_folders: set[str] = set()
+        # By the volume's name and the pod's uid: where the pod's directory is, if not at the volume's path.
+        self._displaced: dict[str, dict[str, str]] = {}
         # Collects the initial list of a new session with a master. None once that list is complete.
         self._initial_list: VolumeCatalog | None = None
         # The names of the volumes that each pod uses, by the pod's uid.
@@ -90,9 +92,26 @@ class VolumeCatalog:
 
     def check_again(self, volume: str) -> None:
         """Makes the provisioner look at a volume's folder, as if the master had sent the volume again."""
-        if volume in self.volumes and volume not in self.failures:
+        if volume not in self.failures:
+            self._renew(volume)
+
+    def _renew(self, volume: str) -> None:
+        if volume in self.volumes:
             self.volumes[volume] = copy_of(self.volumes[volume])
             self._notify()
+
+    def set_displaced(self, volume: str, reasons: dict[str, str]) -> None:
+        """Records, by their uids, the pods that have another directory than the volume's folder."""
+        before = self._displaced.pop(volume, {})
+        if reasons:
+            self._displaced[volume] = reasons
+        if reasons != before:
+            self._renew(volume)
+
+    def why_displaced(self, volume: str) -> str:
+        """Returns "" unless a pod that has not ended has another directory than the volume's folder."""
+        reasons = self._displaced.get(volume, {})
+        return min((why for uid, why in reasons.items() if volume in self.used_by(uid)), default="")
 
     def set_drbd_size(self, volume: str, size: int | None) -> None:
         """Updates `usable_drbd_volumes`. None means that pods cannot start with the volume."""

@@ -13,6 +13,7 @@ from orchestra.objects.volumes.copies import missing_folders, read_copies
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import storage
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.data_folders import DataFolders
 
 _INTERVAL_SECONDS: Final = 5.0
 
@@ -22,15 +23,14 @@ async def check_copies(
     data_dir: Path,
     catalog: VolumeCatalog,
     report: Callable[[wire.VolumeReport], None],
-    on_missing_data: Callable[[str], None],
+    data_folders: DataFolders,
 ) -> None:
     """Runs until it is cancelled. A report is repeated until the volume's object agrees with it."""
 
     async def check(provisioned: list[storage.PersistentVolume]) -> None:
         for each in await in_daemon_thread(lambda: changed_copies(node, data_dir, provisioned)):
             report(each)
-        for name in await in_daemon_thread(lambda: _without_data(node, data_dir, provisioned)):
-            on_missing_data(name)
+        await data_folders.check(provisioned)
 
     # Each class's folder has its own check, because its disk may hang.
     checks: dict[str, asyncio.Task[None]] = {}
@@ -44,17 +44,6 @@ async def check_copies(
                 by_folder.setdefault(os.path.dirname(volumes.home_of(volume)), []).append(volume)
             for folder in by_folder.keys() - checks.keys():
                 checks[folder] = tasks.create_task(check(by_folder[folder]))
-
-
-def _without_data(node: str, data_dir: Path, provisioned: Iterable[storage.PersistentVolume]) -> list[str]:
-    """Returns the names of the plain volumes whose folder has disappeared. It blocks."""
-    own = (each for each in provisioned if volumes.node_of(each) == node and not volumes.is_mirrored(each))
-    return [
-        each.metadata.name
-        for each in own
-        if volumes.PROVIDED in each.metadata.annotations
-        and not os.path.isdir(data_dir / volumes.home_of(each) / volumes.DATA_FOLDER)
-    ]
 
 
 def changed_copies(

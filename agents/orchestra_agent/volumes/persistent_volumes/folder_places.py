@@ -1,4 +1,4 @@
-"""Finds out where a host folder's data is, if not at its path. The synchronous functions block.
+"""Finds out where a folder's data is, if not at its path. The synchronous functions block.
 
 A container keeps the directory that it has mounted, whatever later happens to the path on the host.
 """
@@ -29,10 +29,12 @@ _REMOTE_FILE_SYSTEMS: Final = re.compile(
 
 # As `Runtime.proc_directories`.
 ProcDirectories = Callable[[], Awaitable[Mapping[str, str]]]
+# Returns the node's path of the volume of a pod's mount, or "" to ignore the mount.
+MountSource = Callable[[core.Pod, core.Volume, core.VolumeMount], str]
 
 
 class Displaced(NamedTuple):
-    """A directory that a running container writes to, and that is no longer the one at its host path."""
+    """A directory that a running container has mounted, and that is no longer the one at its host path."""
 
     path: str
     # For `FolderRecord.missing`.
@@ -54,24 +56,37 @@ class _Bind(NamedTuple):
 async def find_displaced(
     folder: str, pods: Iterable[core.Pod], catalog: VolumeCatalog, proc_directories: ProcDirectories
 ) -> Displaced | None:
+    """Checks the pods' writable mounts of a host folder."""
+
+    def source_of(pod: core.Pod, volume: core.Volume, mount: core.VolumeMount) -> str:
+        path = host_path_of(pod, volume, catalog)
+        return "" if mount.readOnly or host_paths.is_system_path(path) else path
+
+    writers = (pod for pod in pods if not host_paths.is_driver(pod.spec))
+    return await find_displaced_mount(folder, writers, source_of, proc_directories)
+
+
+async def find_displaced_mount(
+    folder: str, pods: Iterable[core.Pod], source_of: MountSource, proc_directories: ProcDirectories
+) -> Displaced | None:
     """Checks the pods' mounts of a folder and of its parts. A directory that still exists is preferred."""
-    writers = {pod.metadata.uid: pod for pod in pods if not host_paths.is_driver(pod.spec)}
-    if not writers:
+    by_uid = {pod.metadata.uid: pod for pod in pods}
+    if not by_uid:
         return None
     binds: list[_Bind] = []
     for name, directory in (await proc_directories()).items():
         uid, _, rest = name.partition("/")
-        if uid in writers:
-            binds += _binds_of(writers[uid], rest.partition("/")[0], directory, catalog)
+        if uid in by_uid:
+            binds += _binds_of(by_uid[uid], rest.partition("/")[0], directory, source_of)
     return await in_daemon_thread(partial(_displaced_among, binds, folder))
 
 
-def _binds_of(pod: core.Pod, name: str, proc_directory: str, catalog: VolumeCatalog) -> Iterator[_Bind]:
-    paths = {each.name: host_path_of(pod, each, catalog) for each in pod.spec.volumes}
+def _binds_of(pod: core.Pod, name: str, proc_directory: str, source_of: MountSource) -> Iterator[_Bind]:
+    volumes = {each.name: each for each in pod.spec.volumes}
     for container in (each for each in (*pod.spec.initContainers, *pod.spec.containers) if each.name == name):
         for mount in container.volumeMounts:
-            path = paths.get(mount.name, "")
-            if path and not (host_paths.is_system_path(path) or mount.readOnly or mount.subPathExpr):
+            path = source_of(pod, volumes[mount.name], mount) if mount.name in volumes else ""
+            if path and not mount.subPathExpr:
                 yield _Bind(
                     proc_directory, normalized(f"{path}/{mount.subPath}"), normalized(mount.mountPath)
                 )

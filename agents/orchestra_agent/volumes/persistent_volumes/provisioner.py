@@ -90,10 +90,6 @@ class VolumeProvisioner:
                         )
                 await self._changed.wait()
 
-    def check_again(self, name: str) -> None:
-        self._reconciled.pop(name, None)
-        self._changed.set()
-
     def _on_task_done(self, name: str, _: object) -> None:
         self._busy.discard(name)
         self._catalog.failures.pop(name, None)
@@ -159,6 +155,10 @@ class VolumeProvisioner:
             raise VolumeFailure(why)
         else:
             report.has_quota = await self._folders.provide(volume)
+            displaced = self._catalog.why_displaced(volume.metadata.name)
+            # A new folder must be reported, whatever a stopping pod still has.
+            if displaced and volumes.PROVIDED in volume.metadata.annotations:
+                raise VolumeFailure(displaced)
             # The master is told the size, as a quantity, that the volume now has.
             report.provided = volume.spec.capacity["storage"].string
         self._report(report)

@@ -81,7 +81,7 @@ def _faults(volume: storage.PersistentVolume, *, has_node: bool) -> Iterator[_Fa
     is_missing_data = missing_data.lacks_folder(volume) and claim_name(volume) and not is_mirrored
     why = annotations.get(FAILURE)
     if why and not is_missing_data:
-        yield "unavailable", f"node {node} cannot provide {claim}: {why}", ""
+        yield "unavailable", f"node {node} cannot provide {claim}: {why}", missing_data.in_use_remedy(why)
     if why := annotations.get(snapshots.COPY_PROBLEM):
         yield "source", f"{claim} cannot be copied from its source: {why}", ""
     try:

@@ -8,6 +8,7 @@ from orchestra.pb import storage
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.copy_checks import check_copies
+from orchestra_agent.volumes.persistent_volumes.data_folders import DataFolders
 from tests.needs import needs_root
 
 
@@ -29,10 +30,13 @@ async def test_a_disk_that_hangs_hides_no_loss_on_another(tmp_path):
     catalog = VolumeCatalog()
     catalog.volumes = {"hung": volume_in(hung), "lost": volume_in(tmp_path / "lost")}
     catalog.is_current = True
-    missing = asyncio.Queue()
-    checking = asyncio.create_task(check_copies("n1", tmp_path, catalog, print, missing.put_nowait))
+    before = dict(catalog.volumes)
+    folders = DataFolders("n1", tmp_path, catalog, {}.get, None)
+    checking = asyncio.create_task(check_copies("n1", tmp_path, catalog, print, folders))
     try:
-        assert await asyncio.wait_for(missing.get(), 120) == "lost"
+        # A new object makes the provisioner look at the folder.
+        await asyncio.wait_for(catalog.wait_for(lambda: catalog.volumes["lost"] is not before["lost"]), 120)
+        assert catalog.volumes["hung"] is before["hung"]
     finally:
         checking.cancel()
         await asyncio.wait([checking])

@@ -4,6 +4,7 @@ import asyncio
 import io
 import os
 import shlex
+import shutil
 from functools import partial
 
 import pytest
@@ -16,6 +17,7 @@ from orchestra.objects.kinds import (
     EVENT,
     PERSISTENT_VOLUME,
     PERSISTENT_VOLUME_CLAIM,
+    POD,
     STORAGE_CLASS,
 )
 from orchestra.objects.volumes.copies import read_copies
@@ -102,6 +104,27 @@ def is_of_one_moment(folder):
     return (folder / "a").stat().st_size - (folder / "z").stat().st_size in (0, len("row\n"))
 
 
+async def replace_folder_under_the_pod(db, node):
+    """The pod keeps the former folder, which is a problem until it restarts."""
+
+    async def status():
+        out = io.StringIO()
+        await run(["status", "--server", db.cluster.server, PATIENT_COMMAND], out=out, err=out)
+        return out.getvalue()
+
+    data, aside = db.home(node) / "data", db.home(node) / "aside"
+    data.rename(aside)
+    shutil.copytree(aside, data)
+    await until(status, lambda said: f"has moved to {aside}" in said and "move that back" in said)
+    assert "is not the folder that its running pod uses" in await db.type("snapshot data stale", 1)
+    (pod,) = (await db.client.list(POD, "default")).items
+    await db.client.delete(POD, "default", pod.metadata.name)
+    await db.writes_on(node)
+    await until(status, lambda said: "cannot provide" not in said)
+    shutil.rmtree(aside)
+    (data / "runs").write_text("start\n")
+
+
 async def test_a_volume_is_snapshotted_moved_and_restored(tmp_path):
     async with cluster_of(2) as (cluster, client):
         db, blob = Database(cluster, client), os.urandom(20 << 20)
@@ -117,6 +140,7 @@ async def test_a_volume_is_snapshotted_moved_and_restored(tmp_path):
         assert MAX_PAUSE in await db.type("snapshot data unpaused", 1)
         await limit({"metadata": {"annotations": {MAX_PAUSE: None}}}, "merge")
         assert "is taken" in await db.type("snapshot data one", 1)
+        await replace_folder_under_the_pod(db, here)
         assert 'no node "n9"' in await db.type("move data --to n9", 1)
         assert "not found" in await db.type("move nothing --to n1", 1)
 
