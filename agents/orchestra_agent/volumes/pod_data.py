@@ -65,6 +65,10 @@ class PodData:
             # `bound_volume` has a better reason for these.
             if volume is None or volumes.is_mirrored(volume) or self._catalog.why_unusable(volume):
                 continue
+            source = volumes.link_source(volume) or volume.metadata.name
+            # Two pods would write to two folders.
+            if why := self._catalog.why_data_elsewhere(source, except_uid=self._pod.metadata.uid):
+                raise VolumeFailure(f"{missing_data.WAITS}{why}")
             is_here = volumes.node_of(volume) and volumes.node_of(volume) == self._pod.spec.nodeName
             if is_here and volumes.PROVIDED in volume.metadata.annotations:
                 try:

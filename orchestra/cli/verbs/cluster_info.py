@@ -48,8 +48,8 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
         # A new master is added to the Raft group before its process is first started.
         if not member.started:
             lines.append(f"{title} has not been started yet")
-        # UNREACHABLE is left to the next branch.
-        elif member.reason and member.reason != UNREACHABLE:
+        # UNREACHABLE is left to the next branch, and a master with a slow disk runs.
+        elif member.reason not in ("", UNREACHABLE, "SlowDisk"):
             lines.append(f"{title} at {address} has a problem: {member.problem}")
         # `active` is whether the leader has recently heard from the member. If no leader can be reached, it
         # is whether the member has answered this command directly.

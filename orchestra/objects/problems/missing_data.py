@@ -28,8 +28,10 @@ IN_USE_MOVED: Final = f"{_IN_USE} has moved to"
 IN_USE_COVERED: Final = f"{_IN_USE} lies hidden beneath a later mount"
 IN_USE_UNMOUNTED: Final = f"{_IN_USE} is on a disk that is no longer mounted there"
 IN_USE_DELETED: Final = f"{_IN_USE} was deleted"
+IN_USE_BY_READER: Final = "is not the folder that a running pod reads"
 # The same after the container has ended.
 WAS_MOVED_IN_USE: Final = "was moved while its pod ran, to"
+_RESTART: Final = "restart the pod, so that it gets the folder that is there now"
 _IN_USE_REMEDIES: Final = {
     WAS_MOVED_IN_USE: "move it back, because it has the newest data",
     IN_USE_MOVED: "the pod's newest data is in the moved folder: move that back, which needs no "
@@ -37,7 +39,8 @@ _IN_USE_REMEDIES: Final = {
     IN_USE_COVERED: "stop the pod, unmount the disk, and move the hidden files aside. Then mount the disk, "
     "copy to it what it lacks, and start the pod",
     IN_USE_UNMOUNTED: "mount the disk again, which needs no restart",
-    IN_USE_DELETED: "restart the pod, so that it gets the folder that is there now",
+    IN_USE_DELETED: _RESTART,
+    IN_USE_BY_READER: _RESTART,
 }
 
 

@@ -23,6 +23,8 @@ FAILURE: Final = "orchestra.dev/failure"
 FOLDER_IS_MISSING: Final = " is missing: mount its disk, or restore the folder"
 # Is added to that failure if the folder of the volume's class is gone too.
 NO_CLASS_FOLDER: Final = "the node lacks the class's folder"
+# After this, the failure says where a running pod still has the folder.
+BEFORE_PLACE_IN_USE: Final = ". Also, "
 
 
 class Version(NamedTuple):

@@ -117,9 +117,9 @@ async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -
     if why := why_unsafe(command, catalog, node):
         raise OrchestraError(why)
     # The copy would lack the pod's newest writes. Only a person can repair that, so it is not waited for.
-    displaced = catalog.why_displaced(command.volume)
-    if displaced and command.source == volumes.DATA_FOLDER:
-        raise OrchestraError(displaced)
+    elsewhere = catalog.why_data_elsewhere(command.volume)
+    if elsewhere and command.source == volumes.DATA_FOLDER:
+        raise OrchestraError(elsewhere)
 
 
 async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:

@@ -9,6 +9,7 @@ counts its own changes in an annotation, which `version_of` reads.
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.volumes import are_bound, why_held
@@ -21,6 +22,14 @@ _ERASED_MESSAGE = (
     "the data was erased because its claim was deleted, and the store is from a backup before that: "
     "restore the volume from a backup, or delete the claim to start over"
 )
+
+
+class StaleMount(NamedTuple):
+    """A running pod has another directory than the one that is now its volume's folder."""
+
+    # The pod writes there, and the directory still exists.
+    has_newer_data: bool
+    why: str
 
 
 class VolumeCatalog:
@@ -52,8 +61,8 @@ class VolumeCatalog:
         self.host_path_users: dict[str, core.Pod] = {}
         # The real paths of the host folders that are being restored. No pod starts with one.
         self.held_folders: set[str] = set()
-        # By the volume's name and the pod's uid: where the pod's directory is, if not at the volume's path.
-        self._displaced: dict[str, dict[str, str]] = {}
+        # By the volume's name and the pod's uid.
+        self._stale_mounts: dict[str, dict[str, StaleMount]] = {}
         # Collects the initial list of a new session with a master. None once that list is complete.
         self._initial_list: VolumeCatalog | None = None
         # The names of the volumes that each pod uses, by the pod's uid.
@@ -100,18 +109,24 @@ class VolumeCatalog:
             self.volumes[volume] = copy_of(self.volumes[volume])
             self._notify()
 
-    def set_displaced(self, volume: str, reasons: dict[str, str]) -> None:
-        """Records, by their uids, the pods that have another directory than the volume's folder."""
-        before = self._displaced.pop(volume, {})
-        if reasons:
-            self._displaced[volume] = reasons
-        if reasons != before:
+    def set_stale_mounts(self, volume: str, by_pod_uid: dict[str, StaleMount]) -> None:
+        before = self._stale_mounts.pop(volume, {})
+        if by_pod_uid:
+            self._stale_mounts[volume] = by_pod_uid
+        if by_pod_uid != before:
             self._renew(volume)
 
-    def why_displaced(self, volume: str) -> str:
-        """Returns "" unless a pod that has not ended has another directory than the volume's folder."""
-        reasons = self._displaced.get(volume, {})
-        return min((why for uid, why in reasons.items() if volume in self.used_by(uid)), default="")
+    def stale_mount(self, volume: str, *, except_uid: str = "") -> StaleMount | None:
+        """Returns one of a pod that has not ended, if possible one with newer data."""
+        mounts = self._stale_mounts.get(volume, {}).items()
+        return max(
+            (it for uid, it in mounts if uid != except_uid and volume in self.used_by(uid)), default=None
+        )
+
+    def why_data_elsewhere(self, volume: str, *, except_uid: str = "") -> str:
+        """Returns "" unless a pod writes the volume's data to another directory than its folder."""
+        mount = self.stale_mount(volume, except_uid=except_uid)
+        return mount.why if mount and mount.has_newer_data else ""
 
     def set_drbd_size(self, volume: str, size: int | None) -> None:
         """Updates `usable_drbd_volumes`. None means that pods cannot start with the volume."""

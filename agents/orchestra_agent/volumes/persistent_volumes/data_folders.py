@@ -2,21 +2,27 @@
 
 import os
 import stat
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
+from orchestra.objects.problems.missing_data import IN_USE_BY_READER
 from orchestra.pb import core, storage
 from orchestra_agent.runtime.contract import RuntimeFailure
-from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.catalog import StaleMount, VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folder_places import ProcDirectories, find_displaced_mount
 
 log = get_logger("agent.volumes")
 
-# A directory's device and inode. The number of an inode is not reused while a container has it mounted.
-_Identity = tuple[int, int]
+
+class _Use(NamedTuple):
+    # The folder's device and inode, or None if it is gone. A mounted inode's number is not reused.
+    identity: tuple[int, int] | None
+    pod_uids: set[str]
 
 
 class DataFolders:
@@ -33,18 +39,22 @@ class DataFolders:
         self._catalog = catalog
         self._running_pod = running_pod
         self._proc_directories = proc_directories
-        # By the volume's name: its folder when no container was last found to have another one.
-        self._verified: dict[str, _Identity] = {}
+        # By the volume's name: the last use in which all containers had the present folder.
+        self._verified: dict[str, _Use] = {}
 
     async def check(self, provisioned: Iterable[storage.PersistentVolume]) -> None:
         """Tells the catalog what it finds. It hangs if a volume's disk does."""
         paths = {each.metadata.name: self._path_of(each) for each in provisioned if self._is_checked(each)}
         identities = await in_daemon_thread(lambda: {name: _identity(path) for name, path in paths.items()})
+        uses = {name: _Use(identity, self._catalog.users(name)) for name, identity in identities.items()}
+        changed = {name: use for name, use in uses.items() if use != self._verified.get(name)}
+        try:
+            directories = await self._proc_directories() if changed else {}
+            for name, use in changed.items():
+                await self._check_mounts(name, paths[name], use, directories)
+        except (OSError, RuntimeFailure) as error:
+            log.debug("cannot read the containers' mounts", why=error)
         for name, identity in identities.items():
-            if identity is None or identity != self._verified.get(name):
-                self._verified.pop(name, None)
-                if await self._check_mounts(name, paths[name]) and identity is not None:
-                    self._verified[name] = identity
             if identity is None:
                 self._catalog.check_again(name)
         for name in self._verified.keys() - self._catalog.volumes.keys():
@@ -57,27 +67,30 @@ class DataFolders:
     def _path_of(self, volume: storage.PersistentVolume) -> str:
         return str(self._data_dir / volumes.home_of(volume) / volumes.DATA_FOLDER)
 
-    async def _check_mounts(self, name: str, path: str) -> bool:
-        """Returns whether all running containers have the folder that is now at the volume's path."""
-
-        def source_of(pod: core.Pod, volume: core.Volume, mount: core.VolumeMount) -> str:
+    async def _check_mounts(self, name: str, path: str, use: _Use, directories: Mapping[str, str]) -> None:
+        def source_of(pod: core.Pod, volume: core.Volume, mount: core.VolumeMount, *, writes: bool) -> str:
             bound = self._catalog.volume_of(pod.metadata.namespace, volumes.claim_name(pod, volume))
-            return path if bound and name in (bound.metadata.name, volumes.link_source(bound)) else ""
+            is_read_only = mount.readOnly or volume.volumeSource.persistentVolumeClaim.readOnly
+            is_this = bound is not None and name in (bound.metadata.name, volumes.link_source(bound))
+            return path if is_this and writes != is_read_only else ""
 
-        reasons = {}
-        for pod in filter(None, map(self._running_pod, self._catalog.users(name))):
-            try:
-                found = await find_displaced_mount(path, [pod], source_of, self._proc_directories)
-            except RuntimeFailure as error:
-                log.debug("cannot list the containers", why=error)
-                return False
-            if found:
-                reasons[pod.metadata.uid] = f"{found.path} {found.why}"
-        self._catalog.set_displaced(name, reasons)
-        return not reasons
+        self._verified.pop(name, None)
+        stale = {}
+        for pod in filter(None, map(self._running_pod, use.pod_uids)):
+            title = f"(pod {pod.metadata.namespace}/{pod.metadata.name})"
+            find = partial(find_displaced_mount, path, [pod], directories)
+            if found := await find(partial(source_of, writes=True)):
+                stale[pod.metadata.uid] = StaleMount(
+                    not found.is_deleted, f"{found.path} {found.why} {title}"
+                )
+            elif found := await find(partial(source_of, writes=False)):
+                stale[pod.metadata.uid] = StaleMount(False, f"{found.path} {IN_USE_BY_READER} {title}")
+        self._catalog.set_stale_mounts(name, stale)
+        if not stale:
+            self._verified[name] = use
 
 
-def _identity(path: str) -> _Identity | None:
+def _identity(path: str) -> tuple[int, int] | None:
     """Returns None unless the path is a directory. It blocks."""
     try:
         status = os.stat(path)

@@ -62,19 +62,19 @@ async def find_displaced(
         path = host_path_of(pod, volume, catalog)
         return "" if mount.readOnly or host_paths.is_system_path(path) else path
 
-    writers = (pod for pod in pods if not host_paths.is_driver(pod.spec))
-    return await find_displaced_mount(folder, writers, source_of, proc_directories)
+    writers = [pod for pod in pods if not host_paths.is_driver(pod.spec)]
+    return (
+        await find_displaced_mount(folder, writers, await proc_directories(), source_of) if writers else None
+    )
 
 
 async def find_displaced_mount(
-    folder: str, pods: Iterable[core.Pod], source_of: MountSource, proc_directories: ProcDirectories
+    folder: str, pods: Iterable[core.Pod], proc_directories: Mapping[str, str], source_of: MountSource
 ) -> Displaced | None:
     """Checks the pods' mounts of a folder and of its parts. A directory that still exists is preferred."""
     by_uid = {pod.metadata.uid: pod for pod in pods}
-    if not by_uid:
-        return None
     binds: list[_Bind] = []
-    for name, directory in (await proc_directories()).items():
+    for name, directory in proc_directories.items():
         uid, _, rest = name.partition("/")
         if uid in by_uid:
             binds += _binds_of(by_uid[uid], rest.partition("/")[0], directory, source_of)
@@ -103,6 +103,9 @@ def _displaced_among(binds: Iterable[_Bind], folder: str) -> Displaced | None:
 
 def _displacement(bind: _Bind) -> Displaced | None:
     try:
+        # Without a mount namespace, a container opens the node's path, and the mounts are the node's.
+        if os.path.samefile(f"{bind.proc_directory}/ns/mnt", "/proc/self/ns/mnt"):
+            return None
         mounts = [
             each for each in mountinfo.read(f"{bind.proc_directory}/mountinfo") if each.point == bind.target
         ]

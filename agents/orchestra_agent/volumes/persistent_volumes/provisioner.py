@@ -16,7 +16,7 @@ from typing import Protocol
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
-from orchestra.objects.volumes.versions import NO_CLASS_FOLDER
+from orchestra.objects.volumes.versions import BEFORE_PLACE_IN_USE, FAILURE, NO_CLASS_FOLDER
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import storage
 from orchestra_agent.volumes.failures import VolumeFailure, describe_error
@@ -122,6 +122,7 @@ class VolumeProvisioner:
 
     async def _reconcile(self, name: str) -> None:
         backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
+        reported = None
         while (volume := self._volume_to_reconcile(name)) is not None:
             try:
                 await self._provision_or_erase(volume)
@@ -130,7 +131,13 @@ class VolumeProvisioner:
                 if self._catalog.failures.get(name) != why:
                     self._catalog.fail(name, why)
                     log.warning("a volume has failed", volume=name, why=why)
+                    reported = None
+                # A leader may have ended before it stored the report. The next one sends a new object.
+                stored = volume.metadata.annotations.get(FAILURE)
+                is_stored = stored is not None and why.startswith(stored)
+                if reported is None or (reported is not volume and not is_stored):
                     self._report(wire.VolumeReport(name=name, uid=volume.metadata.uid, failure=why))
+                    reported = volume
                 delay_ms = _CLASS_FOLDER_RETRY_MS if NO_CLASS_FOLDER in why else backoff.next_ms()
                 await self._wait_for_update(volume, delay_ms / 1000)
             else:
@@ -154,11 +161,23 @@ class VolumeProvisioner:
             # lists it. Report that the data is gone, instead of creating an empty volume.
             raise VolumeFailure(why)
         else:
-            report.has_quota = await self._folders.provide(volume)
-            displaced = self._catalog.why_displaced(volume.metadata.name)
-            # A new folder must be reported, whatever a stopping pod still has.
-            if displaced and volumes.PROVIDED in volume.metadata.annotations:
-                raise VolumeFailure(displaced)
+            report.has_quota = await self._provide(volume)
             # The master is told the size, as a quantity, that the volume now has.
             report.provided = volume.spec.capacity["storage"].string
         self._report(report)
+
+    async def _provide(self, volume: storage.PersistentVolume) -> bool:
+        """As `VolumeFolders.provide`, but it also fails while a running pod has another folder."""
+        name = volume.metadata.name
+        if volumes.PROVIDED not in volume.metadata.annotations:
+            # The owner has given up the former folder, and its pods are stopping.
+            self._catalog.set_stale_mounts(name, {})
+        try:
+            has_quota = await self._folders.provide(volume)
+        except VolumeFailure as error:
+            if why := self._catalog.why_data_elsewhere(name):
+                raise VolumeFailure(f"{describe_error(error)}{BEFORE_PLACE_IN_USE}{why}") from None
+            raise
+        if mount := self._catalog.stale_mount(name):
+            raise VolumeFailure(mount.why)
+        return has_quota

@@ -29,7 +29,7 @@ from orchestra.store.replication.storage.journal import Journal
 # A write that takes this long is slow. etcd warns at the same threshold.
 SLOW_SECONDS: Final = 1.0
 # A disk is slow while the last SLOW_WINDOW_SECONDS have had this many such writes. Any disk has one now and
-# then, as when another program syncs a large file.
+# then, as when another program syncs a large file. One that has hung is enough.
 SLOW_WRITES_MIN: Final = 3
 SLOW_WINDOW_SECONDS: Final = 60.0
 # A disk counts as hanging once the write in progress has taken this long.
@@ -94,7 +94,8 @@ class DiskLatency:
     def slowest_recent_seconds(self, now: float) -> float:
         """Returns the duration of the slowest recent write if the disk is slow, and otherwise 0."""
         recent = [seconds for ended_at, seconds in self._recent_slow if now - ended_at < SLOW_WINDOW_SECONDS]
-        return max(recent) if len(recent) >= SLOW_WRITES_MIN else 0.0
+        longest = max(recent, default=0.0)
+        return longest if len(recent) >= SLOW_WRITES_MIN or longest >= HANGS_SECONDS else 0.0
 
 
 class LogWriter:

@@ -22,7 +22,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.pauses import MAX_PAUSE
-from tests.conformance.claims import storage_class
+from tests.conformance.claims import storage_class, user
 from tests.conformance.place import message, workload_manifest
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, until_objects
 from tests.integration.test_cluster import ready
@@ -104,6 +104,10 @@ def is_of_one_moment(folder):
     return (folder / "a").stat().st_size - (folder / "z").stat().st_size in (0, len("row\n"))
 
 
+def waits_for_data(events, pod):
+    return any(each.involvedObject.name == pod and "waiting for data" in each.message for each in events)
+
+
 async def replace_folder_under_the_pod(db, node):
     """The pod keeps the former folder, which is a problem until it restarts."""
 
@@ -118,6 +122,9 @@ async def replace_folder_under_the_pod(db, node):
     await until(status, lambda said: f"has moved to {aside}" in said and "move that back" in said)
     assert "is not the folder that its running pod uses" in await db.type("snapshot data stale", 1)
     (pod,) = (await db.client.list(POD, "default")).items
+    await db.create(user("second", "true"))
+    await until(lambda: db.client.list(EVENT, "default"), lambda found: waits_for_data(found.items, "second"))
+    await db.client.delete(POD, "default", "second")
     await db.client.delete(POD, "default", pod.metadata.name)
     await db.writes_on(node)
     await until(status, lambda said: "cannot provide" not in said)

@@ -13,7 +13,7 @@ from orchestra.objects.volumes.copies import read_copies, why_missing
 from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.objects.volumes.folder_uses import COMPOSE_PREFIX
 from orchestra.objects.volumes.host_paths import is_within
-from orchestra.objects.volumes.versions import FAILURE, NO_CLASS_FOLDER, advance
+from orchestra.objects.volumes.versions import BEFORE_PLACE_IN_USE, FAILURE, NO_CLASS_FOLDER, advance
 from orchestra.pb import storage
 
 # How many records without a workload a namespace keeps. Those of Compose projects that are down count apart.
@@ -47,6 +47,9 @@ def lost_volume_text(
     if has_node:
         why = f"{volume.metadata.annotations[FAILURE].partition(': ')[0]} on node {node}"
         step = "mount its disk or put the folder back, and restart any pod that still runs with it"
+        if place := volume.metadata.annotations[FAILURE].partition(BEFORE_PLACE_IN_USE)[2]:
+            why += BEFORE_PLACE_IN_USE + place
+            step = missing_data.in_use_remedy(place) or step
     else:
         why = f"it was on node {node}, which no longer exists"
         step = f"let node {node} join again"

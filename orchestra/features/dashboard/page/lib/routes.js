@@ -82,6 +82,6 @@ export function replaceAddress(address) {
  */
 export function withQuery(changes) {
   // `route` hears of a new address only a moment later.
-  const { parts, query } = current();
-  return href(parts.some(Boolean) ? parts : [], { ...Object.fromEntries(query), ...changes });
+  const { parts, query, namespace } = current();
+  return href(parts.some(Boolean) ? parts : [], { namespace, ...Object.fromEntries(query), ...changes });
 }

@@ -20,3 +20,9 @@ def test_a_disk_is_slow_from_the_third_slow_write_of_a_minute():
     assert latency.slowest_recent_seconds(31) == 4
     assert latency.slowest_recent_seconds(65) == 0
     assert latency.slow_writes == 3
+
+
+def test_a_disk_is_slow_for_a_minute_after_it_has_hung():
+    latency = DiskLatency()
+    write(latency, 0, 20)
+    assert [latency.slowest_recent_seconds(now) for now in (20, 79, 80)] == [20, 20, 0]
