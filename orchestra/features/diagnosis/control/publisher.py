@@ -22,12 +22,12 @@ from orchestra.features.diagnosis.control.cluster_index import ClusterIndex
 from orchestra.features.diagnosis.control.history.storage import ClusterHistory
 from orchestra.features.diagnosis.control.route_checks.sockets import SocketCache
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
-from orchestra.features.diagnosis.model.masters import SLOW_DISK
 from orchestra.objects import kinds
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.problems.problem import Problem
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.replication.health import SLOW_DISK
 
 if TYPE_CHECKING:
     from orchestra.features.diagnosis.control.diagnosis import Diagnosis

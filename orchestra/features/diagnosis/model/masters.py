@@ -12,7 +12,7 @@ from orchestra.pb import api_v1_pb2 as api
 Views = Mapping[str, Sequence[api.ClusterMember]]
 
 # A ClusterMember.reason. Unlike the others, it leaves the master working.
-SLOW_DISK: Final = "SlowDisk"
+_SLOW_DISK: Final = "SlowDisk"
 # The keys are values of ClusterMember.reason.
 _DISK_REMEDIES: Final = {
     "DiskFull": "make room on the disk of its data directory; it recovers by itself",
@@ -55,10 +55,10 @@ def master_problems(members: Sequence[api.ClusterMember], views: Views) -> Itera
                 yield problem(f"master {name} runs, but does not follow the leader{why}", _LINK_REMEDY)
             else:
                 yield problem(f"master {name} at {member.api_address} does not answer{why}", remedy)
-        elif member.problem and member.reason != SLOW_DISK:
+        elif member.problem and member.reason != _SLOW_DISK:
             remedy = "run `orchestra doctor` as root there"
             yield problem(f"master {name} has a problem: {member.problem}", remedy)
-        elif self_report.reason == SLOW_DISK:
+        elif self_report.reason == _SLOW_DISK:
             cause = f"master {name}: {self_report.problem}"
             yield Problem(f"master/{name}", Severity.WARNING, cause, _SLOW_DISK_REMEDY)
     voters = sum(not member.learner for member in members)
