@@ -74,8 +74,11 @@ class PortPublisher(Actor):
         # The last plan, and its inputs. The inputs are None before the first plan, and after a failure.
         self._publications: dict[ServiceKey, Publication] = {}
         self._inputs: _PlanInputs | None = None
-        # The sockets that the proxy has opened for the last plan. None before the first plan.
-        self._own_sockets: set[ProxyPort] | None = None
+        # The sockets that the proxy has opened for the last plan.
+        self._own_sockets: set[ProxyPort] = set()
+        # The sockets that were assumed to be the previous agent's. None after the first plan for a master's
+        # Services. Those from the disk may lack the newest, whose sockets the spawner keeps until then.
+        self._assumed_own: set[ProxyPort] | None = set()
         self._last_report: wire.PublishedPortsReport | None = None
         self._updating = asyncio.Lock()
         self._catalog.subscribe(self._service_changed)
@@ -101,11 +104,13 @@ class PortPublisher(Actor):
     async def update(self) -> None:
         """Plans and applies the published ports, and reports the result if it has changed."""
         async with self._updating:
-            is_first = self._own_sockets is None
+            is_offline = self._catalog.offline
             services = await self._update()
-            if is_first and self._inputs is None:
+            if self._assumed_own is not None and self._inputs is None:
                 # A socket that was assumed to be the previous agent's is another program's. Find out whose.
                 services = await self._update()
+            if not is_offline:
+                self._assumed_own = None
             self._report(services)
 
     async def _update(self) -> list[core.Service]:
@@ -205,12 +210,14 @@ class PortPublisher(Actor):
     ) -> dict[Port, list[Occupant]]:
         wanted = {port for request in requests for port in request.ports if port not in request.served_by_pod}
         own = self._own_sockets
-        if own is None:
+        if self._assumed_own is not None:
             # The spawner may still hold the TCP sockets of the previous agent, with clients in their queues.
             # They cannot be told from another program's sockets, so assume that they are the agent's own.
             # If that is wrong, binding fails, and `update` plans again.
             publications = plan(requests, addresses, {})
-            own = {place for each in publications for place in each.sockets if place.protocol == "TCP"}
+            places = {place for each in publications for place in each.sockets if place.protocol == "TCP"}
+            own = own | (places - self._assumed_own)
+            self._assumed_own |= places
         programs = await self._programs.scan(wanted, own, addresses)
         by_port: dict[Port, list[Occupant]] = {}
         # The first occupant of a port is the one that is reported, so the more specific ones come first.
