@@ -240,7 +240,10 @@ WAVES = {
             [cron("true", concurrencyPolicy="Forbid"), "delete jobs --all"],
         ),
         Fault("cron-replaced", [cron(SLEEP, concurrencyPolicy="Replace")], CRON, "has not succeeded", [cron("true"), "delete jobs --all"]),
-        Fault("cron-forgets", [cron("exit 9", failedJobsHistoryLimit=0)], CRON, "has not succeeded", [cron("true")]),
+        Fault(
+            # The failed Job exists for a moment.
+            "cron-forgets", [cron("exit 9", failedJobsHistoryLimit=0)], CRON, "has (not|never) succeeded", [cron("true")],
+        ),
         Fault(
             "cron-refused", [made("ResourceQuota", spec={"hard": {"pods": "0"}}), cron("true", concurrencyPolicy="Forbid")],
             CRON, "run gets no pod|exceeded quota", ["delete quota app", "delete jobs --all"],

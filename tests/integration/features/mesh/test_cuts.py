@@ -3,6 +3,7 @@
 import itertools
 import subprocess
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -210,9 +211,15 @@ def test_a_cut_loses_nothing_and_restarts_nothing(
 
     print({name: sum(answers.values()) for name, answers in clients.answers.items()})
     print("failures:", [(name, f"{at - cut_at:.1f} s", why) for name, at, why in clients.failures])
+    lost_at_removal = Counter[str]()
     for name, at, why in clients.failures:
+        # The temporary replica's removal ends its UDP flows, as with kube-proxy, even one that awaits its answer.
+        if name.endswith("udp") and at > healed_at:
+            lost_at_removal[name] += 1
+            continue
         # A write that is not acknowledged may fail, as during an election.
         assert name == "objects" or ("spread" in name and not noticed_at < at < healed_at), (name, why)
+    assert all(count == 1 or "spread" in name for name, count in lost_at_removal.items()), lost_at_removal
     assert all(clients.answers.values())
     stored = {each["metadata"]["name"] for each in cluster.read("configmaps")["items"]}
     assert clients.answers["objects"].keys() <= stored
