@@ -19,6 +19,7 @@ VERSION: Final = "orchestra.dev/version"
 FOUND: Final = "orchestra.dev/found"
 # Why the volume's node cannot make the volume available.
 FAILURE: Final = "orchestra.dev/failure"
+FAILURE_CHARS_MAX: Final = 1000
 # Follows the path in the failure that a node reports for a provisioned volume whose folder is gone.
 FOLDER_IS_MISSING: Final = " is missing: mount its disk, or restore the folder"
 # Is added to that failure if the folder of the volume's class is gone too.

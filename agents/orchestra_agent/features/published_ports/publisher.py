@@ -209,16 +209,16 @@ class PortPublisher(Actor):
         self, requests: Sequence[Request], addresses: NodeAddresses
     ) -> dict[Port, list[Occupant]]:
         wanted = {port for request in requests for port in request.ports if port not in request.served_by_pod}
-        own = self._own_sockets
         if self._assumed_own is not None:
             # The spawner may still hold the TCP sockets of the previous agent, with clients in their queues.
             # They cannot be told from another program's sockets, so assume that they are the agent's own.
             # If that is wrong, binding fails, and `update` plans again.
             publications = plan(requests, addresses, {})
             places = {place for each in publications for place in each.sockets if place.protocol == "TCP"}
-            own = own | (places - self._assumed_own)
+            # This also holds for the next update, if this one is interrupted.
+            self._own_sockets |= places - self._assumed_own
             self._assumed_own |= places
-        programs = await self._programs.scan(wanted, own, addresses)
+        programs = await self._programs.scan(wanted, self._own_sockets, addresses)
         by_port: dict[Port, list[Occupant]] = {}
         # The first occupant of a port is the one that is reported, so the more specific ones come first.
         for port, occupant in (

@@ -16,7 +16,12 @@ from typing import Protocol
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
-from orchestra.objects.volumes.versions import BEFORE_PLACE_IN_USE, FAILURE, NO_CLASS_FOLDER
+from orchestra.objects.volumes.versions import (
+    BEFORE_PLACE_IN_USE,
+    FAILURE,
+    FAILURE_CHARS_MAX,
+    NO_CLASS_FOLDER,
+)
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import storage
 from orchestra_agent.volumes.failures import VolumeFailure, describe_error
@@ -133,8 +138,7 @@ class VolumeProvisioner:
                     log.warning("a volume has failed", volume=name, why=why)
                     reported = None
                 # A leader may have ended before it stored the report. The next one sends a new object.
-                stored = volume.metadata.annotations.get(FAILURE)
-                is_stored = stored is not None and why.startswith(stored)
+                is_stored = volume.metadata.annotations.get(FAILURE) == why[:FAILURE_CHARS_MAX]
                 if reported is None or (reported is not volume and not is_stored):
                     self._report(wire.VolumeReport(name=name, uid=volume.metadata.uid, failure=why))
                     reported = volume

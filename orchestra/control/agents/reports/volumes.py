@@ -27,13 +27,12 @@ from orchestra.objects.kinds import NAMESPACE, PERSISTENT_VOLUME, POD
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes.copies import set_missing_folders
 from orchestra.objects.volumes.failover_readiness import claim_of
-from orchestra.objects.volumes.versions import FAILURE, FOUND
+from orchestra.objects.volumes.versions import FAILURE, FAILURE_CHARS_MAX, FOUND
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
 
 log = get_logger("agents")
 
-_FAILURE_CHARS_MAX: Final = 1000
 # A report with a record is dropped if this many reports are already waiting. Other reports need no limit: at
 # most two wait for each volume, and that volume must be in the store.
 _RECORD_QUEUE_MAX: Final = 4096
@@ -62,7 +61,7 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
         annotations.pop(FAILURE, None)
         return True
     if node == volumes.node_of(volume) and report.failure and not volumes.is_marked_for_erasure(volume):
-        annotations[FAILURE] = report.failure[:_FAILURE_CHARS_MAX]
+        annotations[FAILURE] = report.failure[:FAILURE_CHARS_MAX]
         return True
     return False
 
