@@ -68,7 +68,7 @@ class PodData:
             source = volumes.link_source(volume) or volume.metadata.name
             # Two pods would write to two folders.
             if why := self._catalog.why_data_elsewhere(source, except_uid=self._pod.metadata.uid):
-                raise VolumeFailure(f"{missing_data.WAITS}{why}")
+                raise VolumeFailure(f"{missing_data.WAITS}{why}: {missing_data.in_use_remedy(why)}")
             is_here = volumes.node_of(volume) and volumes.node_of(volume) == self._pod.spec.nodeName
             if is_here and volumes.PROVIDED in volume.metadata.annotations:
                 try:

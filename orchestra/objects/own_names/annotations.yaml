@@ -891,8 +891,9 @@ sections:
       where: PersistentVolume
       by: the leader
       means: >-
-        Why to check the volume's data: a failover may have lost writes, or a node knew a newer state than the
-        store, as after the restore of a backup. `orchestra status` shows it until you remove it.
+        Why to check the volume's data: a failover may have lost writes, a pod wrote to a replaced folder, or a
+        node knew a newer state than the store, as after the restore of a backup. `orchestra status` shows it
+        until you remove it.
       see: how-to/volumes.md#a-store-that-is-older-than-the-disks
     orchestra.dev/copy-source:
       where: PersistentVolume

@@ -99,6 +99,18 @@ def in_use_remedy(text: str) -> str:
     return next((advice for why, advice in _IN_USE_REMEDIES.items() if why in text), "")
 
 
+def left_behind_notice(failure: str) -> str:
+    """Returns what remains to be said once a volume's failure has ended, or "".
+
+    A pod that restarts gets the folder at the path, which ends the failure but may lack its newest data.
+    """
+    places = (IN_USE_MOVED, IN_USE_COVERED, IN_USE_UNMOUNTED)
+    # No pod starts while the folder is missing.
+    if FOLDER_IS_MISSING in failure or not any(each in failure for each in places):
+        return ""
+    return f"Its newest data may be elsewhere, because its node has reported: {failure}"
+
+
 def waiting_message(problem: Problem) -> str:
     return f"{WAITS}{problem}"
 

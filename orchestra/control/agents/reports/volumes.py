@@ -24,6 +24,7 @@ from orchestra.control.controllers.framework.writes import delete_options, unles
 from orchestra.informers import BY_NODE, Informers
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NAMESPACE, PERSISTENT_VOLUME, POD
+from orchestra.objects.problems.missing_data import left_behind_notice
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes.copies import set_missing_folders
 from orchestra.objects.volumes.failover_readiness import claim_of
@@ -58,7 +59,10 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
         # Pods wait for this annotation, which has the size with which the node has set up the volume.
         annotations[volumes.PROVIDED] = report.provided
         annotations[volumes.QUOTA] = "enforced" if report.has_quota else "none"
-        annotations.pop(FAILURE, None)
+        if notice := left_behind_notice(annotations.pop(FAILURE, "")):
+            # The volume may have an earlier notice that nobody has read yet.
+            earlier = annotations.get(FOUND)
+            annotations[FOUND] = f"{notice}. {earlier}"[: 2 * FAILURE_CHARS_MAX] if earlier else notice
         return True
     if node == volumes.node_of(volume) and report.failure and not volumes.is_marked_for_erasure(volume):
         annotations[FAILURE] = report.failure[:FAILURE_CHARS_MAX]

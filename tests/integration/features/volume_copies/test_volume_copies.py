@@ -3,6 +3,7 @@
 import asyncio
 import io
 import os
+import re
 import shlex
 import shutil
 from functools import partial
@@ -109,7 +110,7 @@ def waits_for_data(events, pod):
 
 
 async def replace_folder_under_the_pod(db, node):
-    """The pod keeps the former folder, which is a problem until it restarts."""
+    """The pod keeps the former folder, which is a problem even after it has restarted with the new one."""
 
     async def status():
         out = io.StringIO()
@@ -127,7 +128,12 @@ async def replace_folder_under_the_pod(db, node):
     await db.client.delete(POD, "default", "second")
     await db.client.delete(POD, "default", pod.metadata.name)
     await db.writes_on(node)
-    await until(status, lambda said: "cannot provide" not in said)
+    said = await until(status, lambda said: "cannot provide" not in said)
+    assert "newest data may be elsewhere" in said
+    assert f"has moved to {aside}" in said
+    words = shlex.split(re.search(r"`orchestra (annotate [^`]*)`", said)[1])
+    assert await run([*words, "--server", db.cluster.server, PATIENT_COMMAND], out=io.StringIO()) == 0
+    await until(status, lambda said: "elsewhere" not in said)
     shutil.rmtree(aside)
     (data / "runs").write_text("start\n")
 

@@ -3,10 +3,13 @@
 import asyncio
 from contextlib import asynccontextmanager
 
+import pytest
+
 from orchestra.control.agents.reports.volumes import apply_report
 from orchestra.control.controllers.storage.plans.missing_data import lacks_data, lost_volume_text
 from orchestra.objects import volumes
-from orchestra.objects.problems.missing_data import IN_USE_BY_READER, IN_USE_MOVED
+from orchestra.objects.problems.missing_data import IN_USE_BY_READER, IN_USE_DELETED, IN_USE_MOVED
+from orchestra.objects.volumes.versions import BEFORE_PLACE_IN_USE, FAILURE, FOLDER_IS_MISSING, FOUND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import storage
 from orchestra_agent.volumes.persistent_volumes.catalog import StaleMount, VolumeCatalog
@@ -77,6 +80,24 @@ async def test_a_volume_that_starts_empty_forgets_the_former_folder(tmp_path):
     async with node_with_writer(tmp_path, volume) as (catalog, reports):
         assert (await reports.get()).provided == "1Gi"
         assert catalog.stale_mount("pv") is None
+
+
+@pytest.mark.parametrize(
+    ("failure", "leaves_notice"),
+    [
+        (WRITER.why, True),
+        (READER.why, False),
+        (f"/data {IN_USE_DELETED}", False),
+        (f"/data{FOLDER_IS_MISSING}{BEFORE_PLACE_IN_USE}{WRITER.why}", False),
+    ],
+)
+def test_only_a_writers_replaced_folder_leaves_a_notice(failure, leaves_notice):
+    volume = provided_volume()
+    volume.metadata.annotations.update({FAILURE: failure, FOUND: "Earlier"})
+    assert apply_report("n1", wire.VolumeReport(provided="1Gi"), volume)
+    assert FAILURE not in volume.metadata.annotations
+    notice = volume.metadata.annotations[FOUND]
+    assert (failure in notice, notice.endswith("Earlier")) == (leaves_notice, True)
 
 
 def test_only_another_pod_that_still_writes_has_the_data():
